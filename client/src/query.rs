@@ -19,7 +19,7 @@ pub(crate) async fn run_query<S: Queryable, D, T: Send + 'static>(
     keep: impl FnOnce(Bytes) -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
     let query = S::Query::decode(query)
-        .map_err(|error| Error::Refused { reason: format!("the question does not decode: {error}") })?;
+        .map_err(|error| Error::Refused { reason: format!("the query does not decode: {error}") })?;
     // The node would catch a panic too, but would not log it.
     let read = |machine: &S| catch_unwind(AssertUnwindSafe(|| keep(encode(&machine.query(query))?)));
     node.read_at(level, read).await?.unwrap_or_else(|panic| {

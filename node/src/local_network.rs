@@ -129,16 +129,16 @@ impl MailboxState {
 }
 
 /// Returns the reason why 2 nodes must not exchange frames, if any.
-fn refusal(us: &Identity, peer: &Identity) -> Option<String> {
-    let (node, what, theirs, ours) = if us.cluster != peer.cluster {
-        (peer.node, "cluster", peer.cluster.to_string(), us.cluster.to_string())
-    } else if us.engine != peer.engine {
-        (peer.node, "engine", peer.engine.to_string(), us.engine.to_string())
+fn refusal(local: &Identity, peer: &Identity) -> Option<String> {
+    let (node, what, peer_value, local_value) = if local.cluster != peer.cluster {
+        (peer.node, "cluster", peer.cluster.to_string(), local.cluster.to_string())
+    } else if local.engine != peer.engine {
+        (peer.node, "engine", peer.engine.to_string(), local.engine.to_string())
     } else {
         return None;
     };
     Some(format!(
-        "node {node} is of {what} {theirs}, this node of {what} {ours}; give both the same, or a network of their own"
+        "node {node} is of {what} {peer_value}, this node of {what} {local_value}; give both the same, or a network of their own"
     ))
 }
 
@@ -147,9 +147,9 @@ impl LocalTransport {
     #[cold]
     fn look_up(&mut self, node: NodeId) {
         let found = lock(&self.network.mailboxes).get(&node).cloned();
-        let (Some(mailbox), Some(us)) = (found, self.inbox.owner.get()) else { return };
+        let (Some(mailbox), Some(local)) = (found, self.inbox.owner.get()) else { return };
         let owner = mailbox.owner.get().filter(|_| !mailbox.is_closed.load(SeqCst));
-        let refusal = owner.and_then(|owner| refusal(us, owner)).map(Some);
+        let refusal = owner.and_then(|owner| refusal(local, owner)).map(Some);
         self.peers.insert(node, Peer { mailbox, refusal });
     }
 }
@@ -268,7 +268,7 @@ mod tests {
         };
         assert_eq!(peer, Some(NodeId(2)));
         assert!(reason.contains("cluster y") && reason.contains("cluster x"), "{reason}");
-        assert!(a.poll_arrival(&mut cx).is_pending(), "it was reported twice");
+        assert!(a.poll_arrival(&mut cx).is_pending(), "the rejection was reported twice");
         let mut b = attached(&network, 2, "x");
         a.send(NodeId(2), Lane::Data, frame("2")).unwrap();
         assert_eq!(arrivals(&mut b), ["2"]);

@@ -27,7 +27,7 @@ pub struct MemoryLog {
 #[derive(Debug, Default)]
 struct Contents {
     store: Option<StoreId>,
-    outline: LogSummary,
+    summary: LogSummary,
     /// The entries, sorted by index. There may be holes.
     entries: VecDeque<Entry>,
     snapshot: Option<Arc<MemorySnapshot>>,
@@ -65,9 +65,9 @@ impl LogStorage for MemoryLog {
 
     fn attach(&mut self, identity: &Identity) -> Result<Recovered, StorageError> {
         let mut contents = lock(&self.shared);
-        let drawn = StoreId(u128::from(identity.incarnation.0) << 64 | u128::from(identity.node.0));
-        let store = *contents.store.get_or_insert(drawn);
-        Ok(Recovered { store, outline: contents.outline.clone(), ..Recovered::default() })
+        let new_store = StoreId(u128::from(identity.incarnation.0) << 64 | u128::from(identity.node.0));
+        let store = *contents.store.get_or_insert(new_store);
+        Ok(Recovered { store, outline: contents.summary.clone(), ..Recovered::default() })
     }
 
     fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {
@@ -102,9 +102,9 @@ impl LogStorage for MemoryLog {
 
 impl Contents {
     fn apply(&mut self, op: Op) {
-        self.outline.replay(&op);
+        self.summary.replay(&op);
         match op {
-            Op::Put(entry) if entry.index > self.outline.compacted => self.put(entry),
+            Op::Put(entry) if entry.index > self.summary.compacted => self.put(entry),
             Op::TruncateFrom(from) => self.entries.truncate(self.count_before(from)),
             Op::Compact { upto, .. } => drop(self.entries.drain(..self.count_before(upto.next()))),
             Op::Put(_) | Op::HardState(_) | Op::SnapshotMark(_) | Op::Watermark(_) => {}
@@ -115,7 +115,7 @@ impl Contents {
         if self.entries.back().is_none_or(|last| last.index < entry.index) {
             return self.entries.push_back(entry);
         }
-        match self.entries.binary_search_by_key(&entry.index, |held| held.index) {
+        match self.entries.binary_search_by_key(&entry.index, |stored| stored.index) {
             Ok(at) => self.entries[at] = entry,
             Err(at) => self.entries.insert(at, entry),
         }
@@ -148,7 +148,7 @@ impl LogReader for MemoryReader {
 struct MemorySnapshots(Arc<Mutex<Contents>>);
 
 /// A snapshot that is being written to memory.
-struct Writing {
+struct MemorySnapshotWriter {
     shared: Arc<Mutex<Contents>>,
     mark: SnapshotMark,
     bytes: BytesMut,
@@ -157,7 +157,11 @@ struct Writing {
 #[async_trait]
 impl SnapshotStorage for MemorySnapshots {
     async fn begin(&self, mark: &SnapshotMark) -> Result<Box<dyn SnapshotWriter>, StorageError> {
-        Ok(Box::new(Writing { shared: self.0.clone(), mark: mark.clone(), bytes: BytesMut::new() }))
+        Ok(Box::new(MemorySnapshotWriter {
+            shared: self.0.clone(),
+            mark: mark.clone(),
+            bytes: BytesMut::new(),
+        }))
     }
 
     async fn latest(&self) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {
@@ -167,7 +171,7 @@ impl SnapshotStorage for MemorySnapshots {
 }
 
 #[async_trait]
-impl SnapshotWriter for Writing {
+impl SnapshotWriter for MemorySnapshotWriter {
     fn len(&self) -> u64 {
         self.bytes.len() as u64
     }

@@ -45,14 +45,14 @@ impl Readiness {
     }
 
     /// Makes the source wake `task`. If the task has changed, the next poll registers the new waker.
-    pub(crate) fn wakes(&mut self, task: &Waker) {
+    pub(crate) fn set_waker(&mut self, task: &Waker) {
         if !self.flag.task.will_wake(task) {
             *self = Self::of(task);
         }
     }
 
     /// Forces the next poll, even without a wake-up.
-    pub(crate) const fn expect(&mut self) {
+    pub(crate) const fn force_poll(&mut self) {
         self.may_have_more = true;
     }
 
@@ -95,11 +95,11 @@ mod tests {
         sender.unbounded_send('a').unwrap();
         assert_eq!(poll_source(&mut readiness), (Poll::Ready(Some('a')), 1));
         assert_eq!(poll_source(&mut readiness), (Poll::Pending, 2));
-        assert_eq!(poll_source(&mut readiness), (Poll::Pending, 2), "it has not woken the task");
+        assert_eq!(poll_source(&mut readiness), (Poll::Pending, 2), "the source has not woken the task");
         sender.unbounded_send('b').unwrap();
         assert_eq!(poll_source(&mut readiness), (Poll::Ready(Some('b')), 3));
         assert_eq!(poll_source(&mut readiness), (Poll::Pending, 4));
-        readiness.expect();
+        readiness.force_poll();
         assert_eq!(poll_source(&mut readiness), (Poll::Pending, 5));
     }
 
@@ -150,7 +150,7 @@ mod tests {
         let mut source = None;
         {
             let mut readiness = task.readiness.lock().unwrap();
-            readiness.wakes(&task.clone().into());
+            readiness.set_waker(&task.clone().into());
             assert_eq!(
                 readiness.poll(|cx| {
                     source = Some(cx.waker().clone());
@@ -168,7 +168,7 @@ mod tests {
         let (sender, mut source) = unbounded::<()>();
         let (mut readiness, tasks) = (Readiness::default(), [(); 2].map(|()| Arc::<WokenFlag>::default()));
         for task in &tasks {
-            readiness.wakes(&task.clone().into());
+            readiness.set_waker(&task.clone().into());
             assert_eq!(readiness.poll(|cx| source.poll_next_unpin(cx)), Poll::Pending);
         }
         sender.unbounded_send(()).unwrap();

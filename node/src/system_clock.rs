@@ -139,8 +139,8 @@ mod tests {
     #[cfg(target_os = "linux")]
     #[test]
     fn clock_with_boot_time_offset_counts_sleep() {
-        let may = std::process::Command::new("unshare").args(["--time", "true"]).status();
-        if !may.is_ok_and(|status| status.success()) {
+        let probe = std::process::Command::new("unshare").args(["--time", "true"]).status();
+        if !probe.is_ok_and(|status| status.success()) {
             eprintln!("skipped: no time namespace can be made here");
             return;
         }

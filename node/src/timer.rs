@@ -11,35 +11,35 @@ pub(crate) struct DriverTimer {
     timer: Box<dyn Timer>,
     source: Readiness,
     /// The earliest deadline that was requested since the timer last fired.
-    set: Time,
+    requested: Time,
     /// The deadline that the underlying timer was last polled with.
     armed: Time,
 }
 
 impl DriverTimer {
     pub(crate) fn new(timer: Box<dyn Timer>) -> Self {
-        Self { timer, source: Readiness::default(), set: Time::MAX, armed: Time::MAX }
+        Self { timer, source: Readiness::default(), requested: Time::MAX, armed: Time::MAX }
     }
 
     /// Makes the timer wake `task`.
-    pub(crate) fn wakes(&mut self, task: &Waker) {
-        self.source.wakes(task);
+    pub(crate) fn set_waker(&mut self, task: &Waker) {
+        self.source.set_waker(task);
     }
 
     pub(crate) fn set_no_later_than(&mut self, deadline: Time) {
-        self.set = self.set.min(deadline);
+        self.requested = self.requested.min(deadline);
     }
 
     /// Ensures that the task wakes no later than `deadline`. Returns whether the timer has fired.
     pub(crate) fn poll(&mut self, deadline: Time) -> bool {
         self.set_no_later_than(deadline);
-        if self.armed != self.set {
-            self.armed = self.set;
-            self.source.expect();
+        if self.armed != self.requested {
+            self.armed = self.requested;
+            self.source.force_poll();
         }
-        let has_fired = self.source.poll(|cx| self.timer.poll_until(cx, self.set)).is_ready();
+        let has_fired = self.source.poll(|cx| self.timer.poll_until(cx, self.requested)).is_ready();
         if has_fired {
-            self.set = Time::MAX;
+            self.requested = Time::MAX;
         }
         has_fired
     }

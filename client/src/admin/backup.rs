@@ -25,14 +25,14 @@ use crate::protocol::wire::{self, CHUNK_BYTES_MAX, Call, CallResult, OVERHEAD_BY
 /// Request number on a backup connection, which carries only 1 request.
 const NUMBER: u64 = 1;
 /// Maximum size in bytes of a member's reply, which holds at most an error message.
-const ANSWER_BYTES_MAX: usize = 64 << 10;
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
 /// Time without any frame after which a member counts as hung.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-const SILENT: &str = "has sent nothing for 30 s";
+const TIMED_OUT: &str = "has sent nothing for 30 s";
 const CLOSED: &str = "closed the connection";
 const RESTORE_UNKNOWN: &str =
     "the connection broke before the node said whether it has begun with the backup; look at its log";
-const RESTORE_SILENT: &str = "the node was sent the whole backup, and has been silent for 30 s: it hangs; look at its log, and start it again";
+const RESTORE_TIMED_OUT: &str = "the node was sent the whole backup, and has been silent for 30 s: it hangs; look at its log, and start it again";
 
 /// A dedicated connection for a backup or a restore.
 struct BackupConnection<'a> {
@@ -44,7 +44,7 @@ struct BackupConnection<'a> {
 /// A frame that a member sends during a backup or a restore.
 enum BackupFrame {
     Chunk(Bytes),
-    Answer(CallResult),
+    Reply(CallResult),
 }
 
 impl<'a> BackupConnection<'a> {
@@ -66,23 +66,23 @@ impl<'a> BackupConnection<'a> {
     }
 }
 
-/// Returns the next non-empty chunk or the reply. The error is `CLOSED` or `SILENT`.
+/// Returns the next non-empty chunk or the reply. The error is `CLOSED` or `TIMED_OUT`.
 async fn next(reader: &mut Reader) -> Result<BackupFrame, &'static str> {
     loop {
         match timeout(IDLE_TIMEOUT, read(reader)).await {
             Ok(Some(BackupFrame::Chunk(chunk))) if chunk.is_empty() => {}
             Ok(sent) => return sent.ok_or(CLOSED),
-            Err(_) => return Err(SILENT),
+            Err(_) => return Err(TIMED_OUT),
         }
     }
 }
 
 /// Reads and decodes a frame. Returns `None` if the connection broke or the frame is invalid.
 async fn read(reader: &mut Reader) -> Option<BackupFrame> {
-    let contents = read_frame(reader, ANSWER_BYTES_MAX.max(CHUNK_BYTES_MAX) + OVERHEAD_BYTES).await.ok()?;
+    let contents = read_frame(reader, RESPONSE_BYTES_MAX.max(CHUNK_BYTES_MAX) + OVERHEAD_BYTES).await.ok()?;
     match wire::decode_chunk(&contents) {
         Some(chunk) => Some(BackupFrame::Chunk(chunk)),
-        None => wire::decode_reply(contents).ok().map(|(_, answered, _)| BackupFrame::Answer(answered)),
+        None => wire::decode_reply(contents).ok().map(|(_, call_result, _)| BackupFrame::Reply(call_result)),
     }
 }
 
@@ -110,7 +110,7 @@ impl AdminClient {
         is_local: bool,
         described: impl FnOnce(&BackupInfo) + Send,
     ) -> Result<BackupInfo, Error> {
-        let mut last = Error::Refused {
+        let mut last_error = Error::Refused {
             reason: "the admin client knows no member; configure at least 1 address".to_owned(),
         };
         for (address, remote) in &self.members {
@@ -118,30 +118,30 @@ impl AdminClient {
                 match BackupConnection::begin(address, remote, AdminCall::Backup { is_local }).await {
                     Ok(connection) => connection,
                     Err(error) => {
-                        last = error;
+                        last_error = error;
                         continue;
                     }
                 };
             match connection.next().await {
                 Ok(BackupFrame::Chunk(first)) => return connection.receive(first, &mut to, described).await,
                 // Another member may reach the leader.
-                Ok(BackupFrame::Answer((
+                Ok(BackupFrame::Reply((
                     _,
                     Err(error @ (Error::NoLeader { .. } | Error::Stopped { .. })),
                 ))) => {
-                    last = error;
+                    last_error = error;
                 }
-                Ok(BackupFrame::Answer((_, Err(error)))) => return Err(error),
-                Err(SILENT) => last = Error::unreachable(address, &format!("it {SILENT}")),
-                Ok(BackupFrame::Answer((_, Ok(_)))) | Err(_) => {
-                    last = Error::unreachable(
+                Ok(BackupFrame::Reply((_, Err(error)))) => return Err(error),
+                Err(TIMED_OUT) => last_error = Error::unreachable(address, &format!("it {TIMED_OUT}")),
+                Ok(BackupFrame::Reply((_, Ok(_)))) | Err(_) => {
+                    last_error = Error::unreachable(
                         address,
                         "it closed the connection; an older version knows no backups over it",
                     );
                 }
             }
         }
-        Err(last)
+        Err(last_error)
     }
 
     /// Returns whether the node waits for a backup on a [`RestoreListener`](crate::RestoreListener); `false` if the node runs as a member.
@@ -153,8 +153,8 @@ impl AdminClient {
         let (address, remote) = self.only_node()?;
         let mut connection = BackupConnection::begin(address, remote, AdminCall::AwaitsBackup).await?;
         match connection.next().await {
-            Ok(BackupFrame::Answer((_, Ok(Reply::Query(answer))))) => Ok(*answer == [1]),
-            Ok(BackupFrame::Answer((_, Err(error)))) => Err(error),
+            Ok(BackupFrame::Reply((_, Ok(Reply::Query(response))))) => Ok(*response == [1]),
+            Ok(BackupFrame::Reply((_, Err(error)))) => Err(error),
             Ok(_) => Err(Error::unreachable(address, "its answer is invalid")),
             Err(problem) => Err(Error::unreachable(address, &format!("it {problem}"))),
         }
@@ -172,12 +172,12 @@ impl AdminClient {
             BackupConnection::begin(address, remote, AdminCall::Restore).await?;
         // The node may be busy with another backup for a long time, and sends heartbeats meanwhile.
         match next(&mut reader).await {
-            Ok(BackupFrame::Answer((_, begins))) => begins?,
+            Ok(BackupFrame::Reply((_, started))) => started?,
             Ok(BackupFrame::Chunk(_)) => return Err(Error::unreachable(address, "its answer is invalid")),
             Err(problem) => return Err(Error::unreachable(address, &format!("it {problem}"))),
         };
         // Set before the last chunk is sent: from then on the node may complete the restore, even if the connection breaks.
-        let mut may_be_whole = false;
+        let mut may_be_complete = false;
         let sending = async {
             let mut chunk = vec![0; CHUNK_BYTES_MAX];
             loop {
@@ -186,7 +186,7 @@ impl AdminClient {
                     Err(error) => return refused(format!("the backup cannot be read: {error}")),
                 };
                 let frame = wire::encode_chunk(NUMBER, &chunk[..len]);
-                may_be_whole = len == 0;
+                may_be_complete = len == 0;
                 // After a failed write, the node's reply may hold the reason.
                 let is_sent = write_flushed(&mut writer, &frame).await.is_ok();
                 if !is_sent || len == 0 {
@@ -194,21 +194,21 @@ impl AdminClient {
                 }
             }
         };
-        let mut answer = pin!(next(&mut reader));
+        let mut response = pin!(next(&mut reader));
         // A refusal may arrive before the upload is complete.
-        let answer = tokio::select! {
-            answer = &mut answer => answer,
+        let response = tokio::select! {
+            response = &mut response => response,
             sent = sending => {
                 sent?;
-                answer.await
+                response.await
             }
         };
-        match answer {
-            Ok(BackupFrame::Answer((_, answer))) => answer.map(drop),
-            Err(SILENT) if may_be_whole => Err(Error::OutcomeUnknown { reason: RESTORE_SILENT }),
-            _ if may_be_whole => Err(Error::OutcomeUnknown { reason: RESTORE_UNKNOWN }),
-            Err(SILENT) => refused(format!(
-                "{address} {SILENT}, and lacks a part of the backup: it hangs; start it again for a restore"
+        match response {
+            Ok(BackupFrame::Reply((_, response))) => response.map(drop),
+            Err(TIMED_OUT) if may_be_complete => Err(Error::OutcomeUnknown { reason: RESTORE_TIMED_OUT }),
+            _ if may_be_complete => Err(Error::OutcomeUnknown { reason: RESTORE_UNKNOWN }),
+            Err(TIMED_OUT) => refused(format!(
+                "{address} {TIMED_OUT}, and lacks a part of the backup: it hangs; start it again for a restore"
             )),
             _ => refused(format!(
                 "the connection to {address} broke before it had the whole backup; try again"
@@ -220,7 +220,8 @@ impl AdminClient {
         match &self.members[..] {
             [node] => Ok(node),
             _ => refused(
-                "one node at a time begins with a backup; give the client its address alone".to_owned(),
+                "a backup is restored on one node at a time; give the client only that node's address"
+                    .to_owned(),
             ),
         }
     }
@@ -250,8 +251,8 @@ impl BackupConnection<'_> {
                 bytes += chunk.len() as u64;
                 chunk = match self.next().await {
                     Ok(BackupFrame::Chunk(chunk)) => chunk,
-                    Ok(BackupFrame::Answer((_, Ok(_)))) => break,
-                    Ok(BackupFrame::Answer((_, Err(error)))) => return Err(error),
+                    Ok(BackupFrame::Reply((_, Ok(_)))) => break,
+                    Ok(BackupFrame::Reply((_, Err(error)))) => return Err(error),
                     Err(problem) => {
                         let address = self.address;
                         return refused(format!(

@@ -45,8 +45,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout of other read-only calls. A change has no client-side timeout, because the members enforce their own.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-const NO_ANSWER: &str = "the member that was asked has not answered; look at the members";
-const INVALID_ANSWER: &str = "the member's answer is invalid; look at the members";
+const NO_RESPONSE: &str = "the member that was asked has not answered; look at the members";
+const INVALID_RESPONSE: &str = "the member's answer is invalid; look at the members";
 
 impl AdminClient {
     /// Creates a client for the client listeners at `addresses` (`host:port`), with a secret if the members require it. An empty `cluster`
@@ -70,7 +70,7 @@ impl AdminClient {
         let cluster = cluster.into();
         let member = |address: String| {
             let remote =
-                Remote::within(CONNECT_TIMEOUT, cluster.clone(), address.clone(), credentials.clone());
+                Remote::with_timeout(CONNECT_TIMEOUT, cluster.clone(), address.clone(), credentials.clone());
             (address, remote)
         };
         Self { members: addresses.into_iter().map(Into::into).map(member).collect() }
@@ -123,8 +123,8 @@ impl AdminClient {
     /// # Errors
     /// The errors of [`Node::members`](node::Node::members).
     pub async fn members(&self) -> Result<Membership, Error> {
-        let answer = self.ask(AdminCall::Members).await?;
-        Membership::decode(&answer).map_err(|_| invalid(WireError("no valid membership")))
+        let response = self.send_call(AdminCall::Members).await?;
+        Membership::decode(&response).map_err(|_| invalid(WireError("no valid membership")))
     }
 
     /// Adds a learner. See [`Node::add_learner`](node::Node::add_learner).
@@ -188,47 +188,48 @@ impl AdminClient {
     /// # Errors
     /// The errors of [`Node::take_snapshot`](node::Node::take_snapshot); [`Error::Refused`] if this client may not administer.
     pub async fn take_snapshot(&self) -> Result<Index, Error> {
-        let mut answer = self.ask(AdminCall::TakeSnapshot).await?;
-        answer.try_get_u64_le().map(Index).map_err(|error| invalid(error.into()))
+        let mut response = self.send_call(AdminCall::TakeSnapshot).await?;
+        response.try_get_u64_le().map(Index).map_err(|error| invalid(error.into()))
     }
 
     async fn change(&self, call: AdminCall) -> Result<(), Error> {
-        self.ask(call).await.map(drop)
+        self.send_call(call).await.map(drop)
     }
 
     /// Tries the members in order until a member responds. A change is retried on the next member only if it certainly had no effect.
-    async fn ask(&self, call: AdminCall) -> Result<Bytes, Error> {
+    async fn send_call(&self, call: AdminCall) -> Result<Bytes, Error> {
         if call.address().len() > Membership::ADDRESS_BYTES_MAX {
             let reason = format!("an address has at most {} bytes", Membership::ADDRESS_BYTES_MAX);
             return Err(Error::Refused { reason });
         }
-        let mut last = Error::Refused {
+        let mut last_error = Error::Refused {
             reason: "the admin client knows no member; configure at least 1 address".to_owned(),
         };
         for (_, remote) in &self.members {
-            let answer = if call.is_read_only() {
-                let unknown = |_| Err(Error::OutcomeUnknown { reason: NO_ANSWER });
-                timeout(READ_TIMEOUT, ask(remote, &call)).await.unwrap_or_else(unknown)
+            let response = if call.is_read_only() {
+                let unknown = |_| Err(Error::OutcomeUnknown { reason: NO_RESPONSE });
+                timeout(READ_TIMEOUT, send_call(remote, &call)).await.unwrap_or_else(unknown)
             } else {
-                ask(remote, &call).await
+                send_call(remote, &call).await
             };
-            match answer {
+            match response {
                 // Keep an earlier `NoLeader`, which is more informative than an unreachable member.
                 Err(error)
-                    if error.is_unreachable() && matches!(last, Error::NoLeader { removed: None, .. }) => {}
+                    if error.is_unreachable()
+                        && matches!(last_error, Error::NoLeader { removed: None, .. }) => {}
                 // Another member may reach the leader. With these errors no leader can have received the change.
-                Err(error @ (Error::NoLeader { .. } | Error::Stopped { .. })) => last = error,
-                Err(error) if call.is_read_only() && error.may_have_happened() => last = error,
-                answer => return answer,
+                Err(error @ (Error::NoLeader { .. } | Error::Stopped { .. })) => last_error = error,
+                Err(error) if call.is_read_only() && error.may_have_happened() => last_error = error,
+                response => return response,
             }
         }
-        Err(last)
+        Err(last_error)
     }
 }
 
-async fn ask(remote: &Remote, call: &AdminCall) -> Result<Bytes, Error> {
+async fn send_call(remote: &Remote, call: &AdminCall) -> Result<Bytes, Error> {
     match remote.call(&Call::Admin(call.clone())).await? {
-        Reply::Query(answer) => Ok(answer),
+        Reply::Query(response) => Ok(response),
         Reply::Session(..) => Err(invalid(WireError("an answer to another request"))),
     }
 }
@@ -241,10 +242,10 @@ async fn call_local<T>(
     decode: fn(Bytes) -> Result<T, WireError>,
 ) -> Result<T, Error> {
     let hung = |_| Err(Error::unreachable(address, "it does not answer"));
-    decode(timeout(STATUS_TIMEOUT, ask(remote, call)).await.unwrap_or_else(hung)?).map_err(invalid)
+    decode(timeout(STATUS_TIMEOUT, send_call(remote, call)).await.unwrap_or_else(hung)?).map_err(invalid)
 }
 
 fn invalid(error: WireError) -> Error {
     tracing::warn!("a member's answer to an admin call is invalid: {}", error.0);
-    Error::OutcomeUnknown { reason: INVALID_ANSWER }
+    Error::OutcomeUnknown { reason: INVALID_RESPONSE }
 }

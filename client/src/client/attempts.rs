@@ -28,7 +28,7 @@ pub(crate) struct Attempts {
     pub(crate) uncertain: bool,
 }
 
-pub(crate) const NO_ANSWER: &str = "no member answered before the client's deadline";
+pub(crate) const NO_RESPONSE: &str = "no member answered before the client's deadline";
 /// Upper bound of the request timeout: 100 years. A larger timeout would overflow the clock.
 const DEADLINE_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
@@ -57,13 +57,13 @@ impl Attempts {
     }
 
     /// Returns the time until the deadline.
-    pub(crate) fn left(&self) -> Duration {
+    pub(crate) fn time_left(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
     }
 
     /// Records a failed attempt. If a retry may help, advances to the next member, after a backoff if needed. Otherwise returns the most
     /// informative error.
-    pub(crate) async fn failed(&mut self, error: Error) -> Result<(), Error> {
+    pub(crate) async fn record_failure(&mut self, error: Error) -> Result<(), Error> {
         self.uncertain |= error.may_have_happened();
         let is_removed = matches!(error, Error::NoLeader { removed: Some(_), .. });
         let is_unavailable = is_removed || matches!(error, Error::Stopped { .. });
@@ -75,7 +75,7 @@ impl Attempts {
         match error {
             Error::SessionExpired { .. } => return Err(error),
             Error::Refused { .. } | Error::TooLarge { .. } if !self.uncertain => return Err(error),
-            _ if self.left().is_zero() => return Err(self.timeout_error()),
+            _ if self.time_left().is_zero() => return Err(self.timeout_error()),
             _ => {}
         }
         self.at += 1;
@@ -85,7 +85,7 @@ impl Attempts {
             return Ok(());
         }
         self.unavailable = 0;
-        sleep(self.backoff.min(self.left())).await;
+        sleep(self.backoff.min(self.time_left())).await;
         self.backoff = self.backoff.saturating_mul(2).min(BACKOFF_MAX);
         Ok(())
     }
@@ -97,7 +97,7 @@ impl Attempts {
     /// Returns the error for a request whose deadline has passed.
     pub(crate) fn timeout_error(&self) -> Error {
         match &self.last_unavailable {
-            _ if self.uncertain => Error::OutcomeUnknown { reason: NO_ANSWER },
+            _ if self.uncertain => Error::OutcomeUnknown { reason: NO_RESPONSE },
             Some(Error::NoLeader { removed, .. }) if !self.is_any_reached => {
                 Error::NoLeader { waited: self.begun.elapsed(), removed: *removed }
             }
@@ -134,7 +134,7 @@ mod tests {
             let mut waited = Vec::new();
             for error in [unavailable(), removed(), unavailable(), unavailable(), unavailable(), removed()] {
                 let begun = Instant::now();
-                attempts.failed(error).await.unwrap();
+                attempts.record_failure(error).await.unwrap();
                 waited.push(begun.elapsed());
             }
             let (none, second) = (Duration::ZERO, pause.saturating_mul(2).min(BACKOFF_MAX));
@@ -144,29 +144,29 @@ mod tests {
         }
     }
 
-    async fn end(errors: &[Error]) -> Error {
+    async fn final_error(errors: &[Error]) -> Error {
         let mut attempts = Attempts::new(&ClientConfig::default(), 0, 3);
         let mut errors = errors.iter().cycle().cloned();
         loop {
             let error = errors.next().expect("the cycle is endless");
-            if let Err(end) = attempts.failed(error).await {
-                break end;
+            if let Err(final_error) = attempts.record_failure(error).await {
+                break final_error;
             }
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn deadline_exceeded_returns_most_informative_error() {
-        assert_eq!(end(&[unavailable()]).await, unavailable());
-        let outcome = end(&[unavailable(), removed(), unavailable()]).await;
+        assert_eq!(final_error(&[unavailable()]).await, unavailable());
+        let outcome = final_error(&[unavailable(), removed(), unavailable()]).await;
         assert!(matches!(outcome, Error::NoLeader { removed: Some(Index(7)), .. }), "{outcome:?}");
         let no_leader = Error::NoLeader { waited: Duration::ZERO, removed: None };
-        let outcome = end(&[unavailable(), no_leader, removed()]).await;
+        let outcome = final_error(&[unavailable(), no_leader, removed()]).await;
         assert!(
             matches!(outcome, Error::NoLeader { removed: None, .. }),
             "a member was reached: {outcome:?}"
         );
-        let outcome = end(&[unavailable(), Error::OutcomeUnknown { reason: "" }]).await;
+        let outcome = final_error(&[unavailable(), Error::OutcomeUnknown { reason: "" }]).await;
         assert!(outcome.may_have_happened(), "{outcome:?}");
     }
 }

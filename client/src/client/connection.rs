@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 
 use crate::lock::lock;
 use crate::protocol::stream::{read_frame, write_flushed};
-use crate::protocol::wire::{self, ANSWER_BYTES_MAX, Call, CallResult, OVERHEAD_BYTES};
+use crate::protocol::wire::{self, Call, CallResult, OVERHEAD_BYTES, RESPONSE_BYTES_MAX};
 
 /// Maximum number of requests queued for writing; further callers wait.
 const QUEUE_MAX: usize = 256;
@@ -40,7 +40,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) struct Connection {
     address: String,
     /// The last request number that was allocated.
-    newest: AtomicU64,
+    last_number: AtomicU64,
     frames: mpsc::Sender<Bytes>,
     in_flight: Arc<InFlight>,
     tasks: [JoinHandle<()>; 2],
@@ -54,7 +54,7 @@ impl Connection {
         let in_flight = Arc::new(InFlight { replies, last_reply_at: Mutex::new(Instant::now()) });
         let writing = tokio::spawn(write(writer, queue));
         let reading = tokio::spawn(read(reader, in_flight.clone()));
-        Self { address, newest: AtomicU64::new(0), frames, in_flight, tasks: [writing, reading] }
+        Self { address, last_number: AtomicU64::new(0), frames, in_flight, tasks: [writing, reading] }
     }
 
     pub(crate) fn has_ended(&self) -> bool {
@@ -64,13 +64,13 @@ impl Connection {
     /// Sends a call and waits for its reply.
     pub(crate) async fn ask(&self, call: &Call) -> Result<ReplyAndReason, Error> {
         let lost = Error::OutcomeUnknown { reason: CONNECTION_LOST };
-        let number = self.newest.fetch_add(1, Ordering::Relaxed) + 1;
-        let (answer, answered) = oneshot::channel();
-        let Some(_guard) = InFlightGuard::begin(&self.in_flight, number, answer) else {
+        let number = self.last_number.fetch_add(1, Ordering::Relaxed) + 1;
+        let (sender, receiver) = oneshot::channel();
+        let Some(_guard) = InFlightGuard::begin(&self.in_flight, number, sender) else {
             return Err(Error::unreachable(&self.address, "the connection broke"));
         };
         self.frames.send(wire::encode_call(number, call)).await.map_err(|_| lost.clone())?;
-        answered.await.map_err(|_| lost)
+        receiver.await.map_err(|_| lost)
     }
 }
 
@@ -88,8 +88,12 @@ struct InFlightGuard<'a> {
 }
 
 impl<'a> InFlightGuard<'a> {
-    fn begin(in_flight: &'a InFlight, number: u64, answer: oneshot::Sender<ReplyAndReason>) -> Option<Self> {
-        lock(&in_flight.replies).as_mut()?.insert(number, answer);
+    fn begin(
+        in_flight: &'a InFlight,
+        number: u64,
+        response: oneshot::Sender<ReplyAndReason>,
+    ) -> Option<Self> {
+        lock(&in_flight.replies).as_mut()?.insert(number, response);
         Some(Self { in_flight, number, begun: Instant::now() })
     }
 }
@@ -116,13 +120,13 @@ async fn write(mut writer: Writer, mut queue: mpsc::Receiver<Bytes>) {
 
 /// Dispatches replies until the connection ends, and then fails all requests in flight.
 async fn read(mut reader: Reader, in_flight: Arc<InFlight>) {
-    while let Ok(contents) = read_frame(&mut reader, ANSWER_BYTES_MAX + OVERHEAD_BYTES).await {
-        let Ok((number, answered, reason)) = wire::decode_reply(contents) else { break };
+    while let Ok(contents) = read_frame(&mut reader, RESPONSE_BYTES_MAX + OVERHEAD_BYTES).await {
+        let Ok((number, call_result, reason)) = wire::decode_reply(contents) else { break };
         *lock(&in_flight.last_reply_at) = Instant::now();
         let sender = lock(&in_flight.replies).as_mut().and_then(|replies| replies.remove(&number));
         if let Some(sender) = sender {
             // The caller may have given up.
-            let _ = sender.send((answered, reason));
+            let _ = sender.send((call_result, reason));
         }
     }
     *lock(&in_flight.replies) = None;

@@ -50,7 +50,7 @@ impl ClientCredentials {
     pub(crate) async fn secure(&self, stream: TcpStream, address: &Address) -> Result<Socket, String> {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
-            return tls.call(stream, address).await;
+            return tls.handshake(stream, address).await;
         }
         let _ = address;
         Ok(Socket::Plain(stream))

@@ -14,7 +14,7 @@ use crate::client::credentials::ClientCredentials;
 use crate::client::handshake::client_handshake;
 use crate::protocol::keepalive::enable_keepalive;
 
-const NO_ANSWER: &str = "it does not answer";
+const NO_RESPONSE: &str = "it does not answer";
 /// Delay before the next address is tried in parallel: the connection attempt delay of RFC 8305.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
@@ -26,33 +26,33 @@ struct Target<'a> {
     credentials: &'a ClientCredentials,
 }
 
-/// Connects to the member at `address` (`host:port`) within `max`. The error is a message for the user.
+/// Connects to the member at `address` (`host:port`) within `connect_timeout`. The error is a message for the user.
 pub(crate) async fn dial(
     address: &str,
     cluster: &str,
     group: GroupId,
     credentials: &ClientCredentials,
-    max: Duration,
+    connect_timeout: Duration,
 ) -> Result<Socket, String> {
-    let deadline = Instant::now() + max;
+    let deadline = Instant::now() + connect_timeout;
     let address = Address::to_dial(address).map_err(|problem| problem.to_string())?;
-    let found = timeout(max, lookup_host(address.to_string())).await;
-    let found = found.map_err(|_| "its name is not resolved")?.map_err(|error| error.to_string())?;
-    let found: Vec<_> = found.collect();
-    Target { address, cluster, group, credentials }.connect_first(&found, deadline).await
+    let resolved = timeout(connect_timeout, lookup_host(address.to_string())).await;
+    let resolved = resolved.map_err(|_| "its name is not resolved")?.map_err(|error| error.to_string())?;
+    let resolved: Vec<_> = resolved.collect();
+    Target { address, cluster, group, credentials }.connect_first(&resolved, deadline).await
 }
 
 impl Target<'_> {
     /// Returns the first connection whose handshake succeeds. Attempts are staggered and overlap (Happy Eyeballs, RFC 8305), so a dead
     /// address neither hides later addresses nor adds much latency.
     async fn connect_first(&self, addresses: &[SocketAddr], deadline: Instant) -> Result<Socket, String> {
-        let (mut others, mut handshakes) = (addresses.iter(), FuturesUnordered::new());
+        let (mut untried, mut handshakes) = (addresses.iter(), FuturesUnordered::new());
         let mut problem =
-            (if addresses.is_empty() { "its name has no address" } else { NO_ANSWER }).to_owned();
+            (if addresses.is_empty() { "its name has no address" } else { NO_RESPONSE }).to_owned();
         loop {
-            handshakes.extend(others.next().map(|address| self.run_handshake(*address)));
+            handshakes.extend(untried.next().map(|address| self.run_handshake(*address)));
             let until =
-                if others.len() == 0 { deadline } else { deadline.min(Instant::now() + ATTEMPT_DELAY) };
+                if untried.len() == 0 { deadline } else { deadline.min(Instant::now() + ATTEMPT_DELAY) };
             match timeout_at(until, handshakes.next()).await {
                 Ok(Some(Ok(socket))) => return Ok(socket),
                 Ok(Some(Err(why))) => problem = why,

@@ -52,7 +52,7 @@ impl<S: Queryable, D> InProcess<S, D> {
 #[async_trait]
 impl<S: Queryable, D: 'static> Endpoint for InProcess<S, D> {
     async fn ask(&self, request: Request) -> Result<Reply, Error> {
-        answer(&self.0, request).await
+        execute(&self.0, request).await
     }
 
     fn leader(&self) -> Option<NodeId> {
@@ -65,14 +65,14 @@ impl<S: Queryable, D: 'static> Endpoint for InProcess<S, D> {
 }
 
 /// Executes `request` on `node`.
-async fn answer<S: Queryable, D>(node: &Node<S, D>, request: Request) -> Result<Reply, Error> {
+async fn execute<S: Queryable, D>(node: &Node<S, D>, request: Request) -> Result<Reply, Error> {
     match request {
         Request::Session { op, command } => {
-            let (index, answer) = match op {
+            let (index, response) = match op {
                 SessionOp::Open { idle_max_ms } => node.open_session(idle_max_ms).await?,
                 op => node.propose_in_session(op, command).await?,
             };
-            Ok(Reply::Session(index, answer))
+            Ok(Reply::Session(index, response))
         }
         Request::Query { level, query } => run_query(node, level, query, Ok).await.map(Reply::Query),
     }

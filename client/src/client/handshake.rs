@@ -59,9 +59,9 @@ pub(crate) async fn client_handshake(
     challenge.resize(1 + NONCE_BYTES, 0);
     stream.read_exact(&mut challenge[1..]).await.map_err(describe)?;
     let key = secret.map(|secret| secret.key(false));
-    let mut answer = vec![u8::from(key.is_some()) * PROOF];
-    answer.extend(key.iter().flat_map(|key| key.proof(Side::Caller, &hello, &challenge)));
-    send(stream, &answer).await;
+    let mut response = vec![u8::from(key.is_some()) * PROOF];
+    response.extend(key.iter().flat_map(|key| key.proof(Side::Caller, &hello, &challenge)));
+    send(stream, &response).await;
     read_admission(stream).await?;
     let Some(key) = key else { return Ok(()) };
     let mut proof = [0; PROOF_BYTES];

@@ -32,12 +32,12 @@ impl Members {
 
     /// Returns the member at `position` modulo the number of members, or `None` if the list is empty.
     pub(crate) fn at(&self, position: usize) -> Option<Member> {
-        self.with(|known| known.get(position % known.len().max(1)).cloned())
+        self.with_list(|known| known.get(position % known.len().max(1)).cloned())
     }
 
     /// Records that `member` accepted a command. The next command goes first to the leader that `member` reported, or else to `member`.
     pub(crate) fn record_accepted(&self, (member, endpoint): &Member) {
-        let position = self.with(|known| {
+        let position = self.with_list(|known| {
             let position_of = |id: NodeId| known.iter().position(|(member, _)| *member == id);
             endpoint.leader().and_then(position_of).or_else(|| position_of(*member))
         });
@@ -48,19 +48,19 @@ impl Members {
 
     /// Returns the first explanation of a missing leader that any endpoint has.
     pub(crate) fn why_no_leader(&self) -> Option<String> {
-        self.with(|known| known.iter().find_map(|(_, endpoint)| endpoint.why_no_leader()))
+        self.with_list(|known| known.iter().find_map(|(_, endpoint)| endpoint.why_no_leader()))
     }
 
     pub(crate) fn count(&self) -> usize {
-        self.with(<[Member]>::len)
+        self.with_list(<[Member]>::len)
     }
 
     pub(crate) fn ids(&self) -> Vec<NodeId> {
-        self.with(|known| known.iter().map(|(member, _)| *member).collect())
+        self.with_list(|known| known.iter().map(|(member, _)| *member).collect())
     }
 
-    fn with<T>(&self, look: impl FnOnce(&[Member]) -> T) -> T {
+    fn with_list<T>(&self, read_list: impl FnOnce(&[Member]) -> T) -> T {
         // A panic cannot leave the state half-changed, so poisoning is ignored.
-        look(&self.known.read().unwrap_or_else(PoisonError::into_inner))
+        read_list(&self.known.read().unwrap_or_else(PoisonError::into_inner))
     }
 }

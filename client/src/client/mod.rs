@@ -26,7 +26,7 @@ use node::{ReadLevel, SessionAnswer};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
 
-use crate::client::attempts::{Attempts, NO_ANSWER};
+use crate::client::attempts::{Attempts, NO_RESPONSE};
 use crate::client::config::ClientConfig;
 use crate::client::credentials::ClientCredentials;
 use crate::client::endpoint::Endpoint;
@@ -71,7 +71,7 @@ struct Shared {
     session: Mutex<Option<Arc<Session>>>,
 }
 
-const ANSWER_GONE: &str = "the command was applied, but its response is too large or cannot be encoded; make the response smaller, or \
+const RESPONSE_UNAVAILABLE: &str = "the command was applied, but its response is too large or cannot be encoded; make the response smaller, or \
                            see the members' warning `a response cannot be encoded` for the type, the attribute and the remedy";
 const RESPONSE_UNDECODABLE: &str = "the command was applied, but its response does not decode; build the client and the members with the same types";
 const SESSION_GONE: &str = "the session ended while the command was in flight";
@@ -132,9 +132,9 @@ impl<S: Queryable> Client<S> {
     /// [`Error`] states whether the command may have been applied. [`Error::OutcomeUnknown`] means that no member reported the outcome within
     /// the [request timeout](ClientConfig::request_timeout). [`Error::Stopped`] states why no member was reached ([`Error::is_unreachable`]).
     pub async fn execute(&self, command: &S::Command) -> Result<S::Response, Error> {
-        let (index, answer) = self.shared.execute(encode(command)?).await?;
+        let (index, response) = self.shared.execute(encode(command)?).await?;
         self.shared.written.fetch_max(index.0, Ordering::Relaxed);
-        S::Response::decode(answer).map_err(|error| undecodable(&error, RESPONSE_UNDECODABLE))
+        S::Response::decode(response).map_err(|error| undecodable(&error, RESPONSE_UNDECODABLE))
     }
 
     /// Runs a linearizable query: the result reflects all writes that were acknowledged before the call.
@@ -150,9 +150,9 @@ impl<S: Queryable> Client<S> {
     /// # Errors
     /// The errors of [`query`](Self::query).
     pub async fn query_at(&self, level: ReadLevel, query: &S::Query) -> Result<S::Answer, Error> {
-        let answer = self.shared.query(level, encode(query)?).await?;
+        let response = self.shared.query(level, encode(query)?).await?;
         let reason = "its answer does not decode; client and members differ in their types";
-        S::Answer::decode(answer).map_err(|error| undecodable(&error, reason))
+        S::Answer::decode(response).map_err(|error| undecodable(&error, reason))
     }
 
     /// Returns the read level for read-your-writes: a query at this level sees all writes of this client, on any member.
@@ -189,8 +189,9 @@ impl Shared {
         let mut attempts = self.attempts();
         loop {
             let session = self.session(&mut attempts).await?;
-            let number =
-                timeout(attempts.left(), session.number()).await.map_err(|_| attempts.timeout_error())?;
+            let number = timeout(attempts.time_left(), session.next_sequence())
+                .await
+                .map_err(|_| attempts.timeout_error())?;
             match self.send_command(&session, &number, &command, &mut attempts).await {
                 // The command was not applied, so it can be sent in a new session.
                 Err(Error::SessionExpired { .. }) if !attempts.uncertain => {
@@ -201,8 +202,8 @@ impl Shared {
                     let _ = self.discard_session(&session, &attempts).await;
                     return Err(Error::OutcomeUnknown { reason: SESSION_GONE });
                 }
-                Ok((index, SessionAnswer::Answered(answer))) => return Ok((index, answer)),
-                Ok(_) => return Err(Error::OutcomeUnknown { reason: ANSWER_GONE }),
+                Ok((index, SessionAnswer::Answered(response))) => return Ok((index, response)),
+                Ok(_) => return Err(Error::OutcomeUnknown { reason: RESPONSE_UNAVAILABLE }),
                 Err(error) => return Err(error),
             }
         }
@@ -224,9 +225,11 @@ impl Shared {
             };
             let request = Request::Session { op, command: command.clone() };
             match self.attempt(request, attempts).await {
-                Ok(Reply::Session(index, answer)) => return Ok((index, answer)),
-                Ok(Reply::Query(_)) => attempts.failed(Error::OutcomeUnknown { reason: NO_ANSWER }).await?,
-                Err(error) => attempts.failed(error).await?,
+                Ok(Reply::Session(index, response)) => return Ok((index, response)),
+                Ok(Reply::Query(_)) => {
+                    attempts.record_failure(Error::OutcomeUnknown { reason: NO_RESPONSE }).await?;
+                }
+                Err(error) => attempts.record_failure(error).await?,
             }
         }
     }
@@ -265,7 +268,7 @@ impl Shared {
         &self,
         attempts: &Attempts,
     ) -> Result<MutexGuard<'_, Option<Arc<Session>>>, Error> {
-        timeout(attempts.left(), self.session.lock()).await.map_err(|_| attempts.timeout_error())
+        timeout(attempts.time_left(), self.session.lock()).await.map_err(|_| attempts.timeout_error())
     }
 
     /// Opens or closes a session. Both are safe to retry, so their outcome is never uncertain.
@@ -275,13 +278,13 @@ impl Shared {
         attempts: &mut Attempts,
     ) -> Result<(Index, SessionAnswer), Error> {
         loop {
-            let asked = self.attempt(Request::Session { op, command: Bytes::new() }, attempts).await;
-            match asked {
-                Ok(Reply::Session(index, answer)) => return Ok((index, answer)),
+            let result = self.attempt(Request::Session { op, command: Bytes::new() }, attempts).await;
+            match result {
+                Ok(Reply::Session(index, response)) => return Ok((index, response)),
                 Ok(Reply::Query(_)) | Err(Error::OutcomeUnknown { .. }) => {
-                    attempts.failed(attempts.no_leader()).await?;
+                    attempts.record_failure(attempts.no_leader()).await?;
                 }
-                Err(error) => attempts.failed(error).await?,
+                Err(error) => attempts.record_failure(error).await?,
             }
         }
     }
@@ -290,13 +293,13 @@ impl Shared {
         let mut attempts = self.attempts();
         attempts.at = self.reads.fetch_add(1, Ordering::Relaxed);
         loop {
-            let asked = self.attempt(Request::Query { level, query: query.clone() }, &mut attempts).await;
-            match asked {
-                Ok(Reply::Query(answer)) => return Ok(answer),
+            let result = self.attempt(Request::Query { level, query: query.clone() }, &mut attempts).await;
+            match result {
+                Ok(Reply::Query(response)) => return Ok(response),
                 Ok(Reply::Session(..)) | Err(Error::OutcomeUnknown { .. }) => {
-                    attempts.failed(attempts.no_leader()).await?;
+                    attempts.record_failure(attempts.no_leader()).await?;
                 }
-                Err(error) => attempts.failed(error).await?,
+                Err(error) => attempts.record_failure(error).await?,
             }
         }
     }
@@ -306,19 +309,19 @@ impl Shared {
         if let Some(reason) = self.config_error.clone() {
             return Err(Error::Refused { reason });
         }
-        let left = attempts.left();
+        let left = attempts.time_left();
         if left.is_zero() {
             return Err(attempts.timeout_error());
         }
-        let writes = matches!(request, Request::Session { .. });
+        let is_write = matches!(request, Request::Session { .. });
         let Some(member) = self.members.at(attempts.at) else {
             return Err(Error::Refused {
                 reason: "the client knows no member; configure at least 1 address".to_owned(),
             });
         };
-        let asked = timeout(left.min(self.config.attempt_max), member.1.ask(request)).await;
-        let reply = asked.unwrap_or(Err(Error::OutcomeUnknown { reason: NO_ANSWER }));
-        if reply.is_ok() && writes {
+        let result = timeout(left.min(self.config.attempt_max), member.1.ask(request)).await;
+        let reply = result.unwrap_or(Err(Error::OutcomeUnknown { reason: NO_RESPONSE }));
+        if reply.is_ok() && is_write {
             self.members.record_accepted(&member);
         }
         reply

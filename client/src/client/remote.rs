@@ -55,7 +55,7 @@ const UNRESPONSIVE_BACKOFF: Duration = Duration::from_secs(1);
 impl Remote {
     /// Creates the endpoint of the member of `cluster` whose client listener is at `address` (`host:port`).
     pub fn new(cluster: impl Into<String>, address: impl Into<String>) -> Self {
-        Self::within(CONNECT_TIMEOUT, cluster.into(), address.into(), ClientCredentials::default())
+        Self::with_timeout(CONNECT_TIMEOUT, cluster.into(), address.into(), ClientCredentials::default())
     }
 
     /// Creates an endpoint like [`new`](Self::new), for a member that [requires a secret](crate::ClientAccess). Authentication is mutual.
@@ -69,19 +69,19 @@ impl Remote {
         address: impl Into<String>,
         credentials: impl Into<ClientCredentials>,
     ) -> Self {
-        Self::within(CONNECT_TIMEOUT, cluster.into(), address.into(), credentials.into())
+        Self::with_timeout(CONNECT_TIMEOUT, cluster.into(), address.into(), credentials.into())
     }
 
-    pub(crate) fn within(
+    pub(crate) fn with_timeout(
         connect_timeout: Duration,
         cluster: String,
         address: String,
         credentials: ClientCredentials,
     ) -> Self {
-        Self::of(cluster, GroupId::ZERO, address, credentials, connect_timeout)
+        Self::from_parts(cluster, GroupId::ZERO, address, credentials, connect_timeout)
     }
 
-    fn of(
+    fn from_parts(
         cluster: String,
         group: GroupId,
         address: String,
@@ -110,7 +110,13 @@ impl Remote {
     #[must_use]
     pub fn in_group(&self, group: impl Into<GroupId>) -> Self {
         let RemoteInner { cluster, address, credentials, connect_timeout, .. } = &*self.inner;
-        Self::of(cluster.clone(), group.into(), address.clone(), credentials.clone(), *connect_timeout)
+        Self::from_parts(
+            cluster.clone(),
+            group.into(),
+            address.clone(),
+            credentials.clone(),
+            *connect_timeout,
+        )
     }
 
     /// Returns an endpoint for each pair of node ID and client address, for [`Client::with_config`](crate::Client::with_config).
@@ -152,7 +158,8 @@ impl Remote {
         let are_all_invalid = members.iter().all(|(_, address)| Address::to_dial(address).is_err());
         members.into_iter().map(move |(member, address)| -> (_, Arc<dyn Endpoint>) {
             let address_error = Address::to_dial(&address).err().filter(|_| are_all_invalid);
-            let remote = Self::of(cluster.clone(), group, address, credentials.clone(), CONNECT_TIMEOUT);
+            let remote =
+                Self::from_parts(cluster.clone(), group, address, credentials.clone(), CONNECT_TIMEOUT);
             (member, Arc::new(Self { address_error, ..remote }))
         })
     }
@@ -283,9 +290,9 @@ mod tests {
         let refused = ask(&[(1, "127.0.0.1"), (2, "http://a:1")]).await;
         assert!(matches!(refused, Error::Refused { .. }), "{refused:?}");
         assert!(refused.to_string().contains("write 127.0.0.1:PORT"), "{refused}");
-        let passed_over = ask(&[(1, "127.0.0.1"), (2, "127.0.0.1:1")]).await;
-        assert!(passed_over.is_unreachable(), "{passed_over:?}");
-        assert!(passed_over.to_string().contains("write 127.0.0.1:PORT"), "{passed_over}");
+        let skipped = ask(&[(1, "127.0.0.1"), (2, "127.0.0.1:1")]).await;
+        assert!(skipped.is_unreachable(), "{skipped:?}");
+        assert!(skipped.to_string().contains("write 127.0.0.1:PORT"), "{skipped}");
     }
 
     #[tokio::test]
@@ -294,14 +301,18 @@ mod tests {
         let member = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = member.local_addr().unwrap().to_string();
         let connect_timeout = Duration::from_secs(1);
-        let remote =
-            Remote::within(connect_timeout, "counters".to_owned(), address, ClientCredentials::default());
+        let remote = Remote::with_timeout(
+            connect_timeout,
+            "counters".to_owned(),
+            address,
+            ClientCredentials::default(),
+        );
         assert!(remote.connection().await.is_err());
         let begun = Instant::now();
         while begun.elapsed() < UNRESPONSIVE_BACKOFF + Duration::from_millis(200) {
             let asked = Instant::now();
             assert!(remote.connection().await.is_err());
-            assert!(asked.elapsed() < connect_timeout, "it waited {:?}", asked.elapsed());
+            assert!(asked.elapsed() < connect_timeout, "the request waited {:?}", asked.elapsed());
             sleep(Duration::from_millis(10)).await;
         }
         let handshake = tokio::spawn(async move {
@@ -313,12 +324,12 @@ mod tests {
                 connected_peer.push(stream);
             }
         });
-        let answers = async {
+        let reconnects = async {
             while remote.connection().await.is_err() {
                 sleep(Duration::from_millis(10)).await;
             }
         };
-        timeout(Duration::from_secs(20), answers)
+        timeout(Duration::from_secs(20), reconnects)
             .await
             .expect("the endpoint reconnects to the recovered member");
         handshake.abort();

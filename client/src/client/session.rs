@@ -30,7 +30,7 @@ impl Session {
     }
 
     /// Allocates a sequence number, waiting while the window is full.
-    pub(crate) async fn number(&self) -> SequenceGuard<'_> {
+    pub(crate) async fn next_sequence(&self) -> SequenceGuard<'_> {
         loop {
             let freed = self.window_advanced.notified();
             if let Some(sequence) = lock(&self.sequences).take() {
@@ -48,7 +48,7 @@ impl Session {
 
 impl Drop for SequenceGuard<'_> {
     fn drop(&mut self) {
-        lock(&self.session.sequences).done(self.sequence);
+        lock(&self.session.sequences).finish(self.sequence);
         self.session.window_advanced.notify_waiters();
     }
 }
@@ -76,7 +76,7 @@ impl Sequences {
     }
 
     /// Marks a command as finished or abandoned.
-    fn done(&mut self, sequence: u64) {
+    fn finish(&mut self, sequence: u64) {
         self.outstanding.remove(&sequence);
     }
 
@@ -95,22 +95,22 @@ mod tests {
         let mut sequences = Sequences::default();
         assert_eq!(sequences.lowest_outstanding(), 1);
         assert_eq!([(); 3].map(|()| sequences.take()), [Some(1), Some(2), Some(3)]);
-        sequences.done(2);
+        sequences.finish(2);
         assert_eq!(sequences.lowest_outstanding(), 1);
-        sequences.done(1);
+        sequences.finish(1);
         assert_eq!(sequences.lowest_outstanding(), 3);
-        sequences.done(3);
+        sequences.finish(3);
         assert_eq!(sequences.lowest_outstanding(), 4);
     }
 
     #[test]
     fn stuck_command_blocks_numbers_beyond_window() {
         let mut sequences = Sequences::default();
-        let given = std::iter::from_fn(|| sequences.take()).take(10_000).count() as u64;
-        assert_eq!(given, WINDOW);
-        (2..=given).for_each(|sequence| sequences.done(sequence));
+        let allocated = std::iter::from_fn(|| sequences.take()).take(10_000).count() as u64;
+        assert_eq!(allocated, WINDOW);
+        (2..=allocated).for_each(|sequence| sequences.finish(sequence));
         assert_eq!(sequences.take(), None);
-        sequences.done(1);
-        assert_eq!(sequences.take(), Some(given + 1));
+        sequences.finish(1);
+        assert_eq!(sequences.take(), Some(allocated + 1));
     }
 }

@@ -78,7 +78,7 @@ async fn expired_session_reopening_respects_deadline() {
     let second = tokio::spawn(async move { other.execute(&1).await });
     let (ended, after) = first.await.unwrap();
     assert!(matches!(ended, Err(Error::NoLeader { .. })), "{ended:?}");
-    assert!(after <= config.deadline + Duration::from_millis(10), "it ended after {after:?}");
+    assert!(after <= config.deadline + Duration::from_millis(10), "the request ended after {after:?}");
     assert!(second.await.unwrap().is_err());
 }
 
@@ -149,7 +149,7 @@ fn slow() -> (Client<Sum>, ClientConfig) {
 /// Returns the error of `ask`, and asserts that `ask` ends by its deadline.
 async fn error_by_deadline<T>(config: &ClientConfig, ask: impl Future<Output = Result<T, Error>>) -> Error {
     let asked = timeout(config.deadline + Duration::from_millis(10), ask).await;
-    asked.expect("the request ends by its deadline").err().expect("no member can have answered")
+    asked.expect("the request ends by its deadline").err().expect("no member responds")
 }
 
 /// Waiting for the session and closing it share one deadline.

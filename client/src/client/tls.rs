@@ -45,7 +45,7 @@ pub struct ClientTls {
 struct Files {
     authority: Source,
     /// The client's certificate and its key.
-    own: Option<(Source, Source)>,
+    client_certificate: Option<(Source, Source)>,
 }
 
 impl ClientTls {
@@ -54,7 +54,7 @@ impl ClientTls {
     /// # Errors
     /// If the file cannot be read or has the wrong content.
     pub fn from_file(authority: impl AsRef<Path>) -> Result<Self, TransportError> {
-        Self::trusting(authority.as_ref().into())
+        Self::with_authority(authority.as_ref().into())
     }
 
     /// Loads the CA certificates like [`from_file`](Self::from_file), from memory.
@@ -62,11 +62,11 @@ impl ClientTls {
     /// # Errors
     /// If `authority` holds no valid certificate.
     pub fn from_pem(authority: &[u8]) -> Result<Self, TransportError> {
-        Self::trusting(authority.into())
+        Self::with_authority(authority.into())
     }
 
-    fn trusting(authority: Source) -> Result<Self, TransportError> {
-        Ok(Self { files: Reloadable::new(Files { authority, own: None })?, name: None })
+    fn with_authority(authority: Source) -> Result<Self, TransportError> {
+        Ok(Self { files: Reloadable::new(Files { authority, client_certificate: None })?, name: None })
     }
 
     /// Adds a client certificate, to which the member may [grant a permission](crate::ListenerTls::admit).
@@ -78,7 +78,7 @@ impl ClientTls {
         certificate: impl AsRef<Path>,
         key: impl AsRef<Path>,
     ) -> Result<Self, TransportError> {
-        self.presenting(certificate.as_ref().into(), key.as_ref().into())
+        self.with_certificate(certificate.as_ref().into(), key.as_ref().into())
     }
 
     /// Adds a client certificate like [`certificate`](Self::certificate), from memory.
@@ -86,11 +86,14 @@ impl ClientTls {
     /// # Errors
     /// If the key does not match the certificate.
     pub fn certificate_pem(self, certificate: &[u8], key: &[u8]) -> Result<Self, TransportError> {
-        self.presenting(certificate.into(), key.into())
+        self.with_certificate(certificate.into(), key.into())
     }
 
-    fn presenting(self, certificate: Source, key: Source) -> Result<Self, TransportError> {
-        Ok(Self { files: self.files.with(|files| files.own = Some((certificate, key)))?, ..self })
+    fn with_certificate(self, certificate: Source, key: Source) -> Result<Self, TransportError> {
+        Ok(Self {
+            files: self.files.derive(|files| files.client_certificate = Some((certificate, key)))?,
+            ..self
+        })
     }
 
     /// Expects this host name or IP address in the certificates, whichever address is dialled.
@@ -123,11 +126,11 @@ impl ClientTls {
         stream: TcpStream,
         address: &Address,
     ) -> Result<impl AsyncRead + AsyncWrite + Send + Unpin + use<>, TransportError> {
-        self.call(stream, address).await.map_err(TransportError)
+        self.handshake(stream, address).await.map_err(TransportError)
     }
 
     /// Runs the TLS handshake with the member at `address`. The error is a message for the user.
-    pub(crate) async fn call(&self, stream: TcpStream, address: &Address) -> Result<Socket, String> {
+    pub(crate) async fn handshake(&self, stream: TcpStream, address: &Address) -> Result<Socket, String> {
         let name = match (&self.name, address.ip()) {
             (Some(name), _) => name.clone(),
             (None, Some(ip)) => ip.into(),
@@ -152,11 +155,11 @@ impl Sources for Files {
     fn load(&self) -> Result<Arc<ClientConfig>, TransportError> {
         let remedy = "give the one that signs the members' certificates";
         let authorities = tls::authorities(&self.authority.read()?, remedy)?;
-        let own = self
-            .own
+        let client_certificate = self
+            .client_certificate
             .as_ref()
             .map(|(certificate, key)| Certificate::parse(&certificate.read()?, &key.read()?, "the client's"));
-        tls::caller(authorities, own.transpose()?.as_ref(), PROTOCOL)
+        tls::caller(authorities, client_certificate.transpose()?.as_ref(), PROTOCOL)
     }
 }
 

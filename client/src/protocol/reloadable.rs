@@ -22,31 +22,31 @@ type Source<S> = Mutex<(S, <S as Sources>::Loaded)>;
 /// affects only the configuration that it was made to: a CA that grants admin rights on one listener must not grant them on another.
 #[derive(Clone, Debug)]
 pub(crate) struct Reloadable<S: Sources> {
-    own: Arc<Source<S>>,
+    current: Arc<Source<S>>,
     family: Arc<Mutex<Vec<Weak<Source<S>>>>>,
 }
 
 impl<S: Sources> Reloadable<S> {
     pub(crate) fn new(sources: S) -> Result<Self, TransportError> {
         let loaded = sources.load()?;
-        let own = Arc::new(Mutex::new((sources, loaded)));
-        Ok(Self { family: Arc::new(Mutex::new(vec![Arc::downgrade(&own)])), own })
+        let current = Arc::new(Mutex::new((sources, loaded)));
+        Ok(Self { family: Arc::new(Mutex::new(vec![Arc::downgrade(&current)])), current })
     }
 
     /// Derives a new configuration in the same family, with `add` applied to its sources.
-    pub(crate) fn with(self, add: impl FnOnce(&mut S)) -> Result<Self, TransportError> {
-        let mut sources = lock(&self.own).0.clone();
+    pub(crate) fn derive(self, add: impl FnOnce(&mut S)) -> Result<Self, TransportError> {
+        let mut sources = lock(&self.current).0.clone();
         add(&mut sources);
         let loaded = sources.load()?;
-        let Self { own: before, family } = self;
+        let Self { current: before, family } = self;
         drop(before); // leaves the family, unless a clone exists
-        let own = Arc::new(Mutex::new((sources, loaded)));
+        let current = Arc::new(Mutex::new((sources, loaded)));
         {
             let mut family = lock(&family);
             family.retain(|entry| entry.strong_count() > 0);
-            family.push(Arc::downgrade(&own));
+            family.push(Arc::downgrade(&current));
         }
-        Ok(Self { own, family })
+        Ok(Self { current, family })
     }
 
     /// Applies `change` to the sources of the whole family and reloads them. If any source is invalid, nothing changes.
@@ -65,7 +65,7 @@ impl<S: Sources> Reloadable<S> {
 
     /// Calls `pick` with the loaded configuration.
     pub(crate) fn loaded<T>(&self, pick: impl FnOnce(&S::Loaded) -> T) -> T {
-        pick(&lock(&self.own).1)
+        pick(&lock(&self.current).1)
     }
 }
 
@@ -92,12 +92,12 @@ mod tests {
     fn reload_skips_dropped_configurations() {
         let file = || Arc::new(AtomicBool::new(true));
         let (entry, other) = (file(), file());
-        let kept = Reloadable::new(Files(vec![entry])).unwrap();
-        let used = kept.clone().with(|files| files.0.push(other.clone())).unwrap();
-        assert_eq!((kept.loaded(|count| *count), used.loaded(|count| *count)), (1, 2));
+        let original = Reloadable::new(Files(vec![entry])).unwrap();
+        let derived = original.clone().derive(|files| files.0.push(other.clone())).unwrap();
+        assert_eq!((original.loaded(|count| *count), derived.loaded(|count| *count)), (1, 2));
         other.store(false, Ordering::Relaxed);
-        assert!(kept.reload(|_| ()).is_err(), "a live configuration needs the deleted file");
-        drop(used);
-        kept.reload(|_| ()).unwrap();
+        assert!(original.reload(|_| ()).is_err(), "a live configuration needs the deleted file");
+        drop(derived);
+        original.reload(|_| ()).unwrap();
     }
 }

@@ -15,7 +15,7 @@
 //!
 //! then frames, both ways, in any order:
 //!   u32  length of what follows the checksum     u32  CRC32C of it
-//!   u64  request number, code the reply repeats
+//!   u64  request number, which the reply repeats
 //!   u8   kind, and by kind:
 //!     1  request in a session   the session header (see SessionOp), then the command
 //!     2  query                  u8 level (1 linearizable, 2 lease, 3 at least, 4 stale), u64 index or milliseconds,
@@ -62,7 +62,7 @@ pub(crate) const PROOF: u8 = 1;
 pub(crate) const NONCE_BYTES: usize = 16;
 /// Size of a frame header: length and checksum.
 pub(crate) const HEADER_BYTES: usize = 8;
-pub(crate) const ANSWER_BYTES_MAX: usize = 64 << 20;
+pub(crate) const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// Maximum number of backup bytes in a frame.
 pub(crate) const CHUNK_BYTES_MAX: usize = 64 << 10;
 /// Interval of the empty chunks that a node sends as heartbeats while it takes a snapshot or restores a backup.
@@ -186,15 +186,15 @@ pub(crate) fn encode_reply(number: u64, (leader, reply): &CallResult, reason: &s
                 begin(1, index);
                 put_session(*session, out);
             }
-            Ok(Reply::Session(index, SessionAnswer::Answered(answer))) => {
+            Ok(Reply::Session(index, SessionAnswer::Answered(response))) => {
                 begin(2, index);
-                out.put_slice(answer);
+                out.put_slice(response);
             }
             Ok(Reply::Session(index, SessionAnswer::CarriedOut)) => begin(3, index),
             Ok(Reply::Session(index, SessionAnswer::Closed)) => begin(4, index),
-            Ok(Reply::Query(answer)) => {
+            Ok(Reply::Query(response)) => {
                 out.put_u8(5);
-                out.put_slice(answer);
+                out.put_slice(response);
             }
             Err(error) => {
                 out.put_u8(6);
@@ -214,7 +214,7 @@ pub(crate) fn decode_reply(mut from: Bytes) -> Result<(u64, CallResult, Option<S
         return Err(WireError("an unknown kind of reply"));
     }
     let leader = if from.try_get_u8()? == 0 { None } else { Some(NodeId(from.try_get_u64_le()?)) };
-    let in_session = |index, answer| Ok(Reply::Session(Index(index), answer));
+    let in_session = |index, response| Ok(Reply::Session(Index(index), response));
     let mut reason = None;
     let reply = match from.try_get_u8()? {
         1 => in_session(from.try_get_u64_le()?, SessionAnswer::Opened(get_session(&mut from)?)),
@@ -341,9 +341,9 @@ mod tests {
     fn reply_round_trips() {
         for reply in samples() {
             for leader in [None, Some(NodeId(4))] {
-                let answered = (leader, reply.clone());
-                let frame = encode_reply(11, &answered, "");
-                assert_eq!(decode_reply(contents(&frame)), Ok((11, answered, None)));
+                let call_result = (leader, reply.clone());
+                let frame = encode_reply(11, &call_result, "");
+                assert_eq!(decode_reply(contents(&frame)), Ok((11, call_result, None)));
             }
         }
     }

@@ -28,20 +28,20 @@ pub(crate) async fn accept<F: Future<Output = ()> + Send + 'static>(
     // Dropping the set aborts every connection task.
     let mut connections = JoinSet::new();
     // Connections that may still be in their handshake, oldest first, each with its `is_admitted` flag.
-    let mut handshake: VecDeque<(AbortHandle, Arc<AtomicBool>)> = VecDeque::new();
+    let mut handshakes: VecDeque<(AbortHandle, Arc<AtomicBool>)> = VecDeque::new();
     let handshakes_max = handshakes_max.max(HANDSHAKES_MIN);
     loop {
         tokio::select! {
             accepted = listener.accept() => match accepted {
                 Ok((stream, _)) => {
-                    handshake.retain(|(task, admitted)| !task.is_finished() && !admitted.load(Relaxed));
+                    handshakes.retain(|(task, admitted)| !task.is_finished() && !admitted.load(Relaxed));
                     // Idle unauthenticated connections must not lock out real clients.
-                    if handshake.len() >= handshakes_max && let Some((oldest, _)) = handshake.pop_front() {
+                    if handshakes.len() >= handshakes_max && let Some((oldest, _)) = handshakes.pop_front() {
                         oldest.abort();
                     }
                     let admitted = Arc::new(AtomicBool::new(false));
                     let task = connections.spawn(serve(stream, admitted.clone()));
-                    handshake.push_back((task, admitted));
+                    handshakes.push_back((task, admitted));
                 }
                 Err(error) => {
                     tracing::warn!("a client could not be accepted: {error}");

@@ -90,7 +90,7 @@ impl ClientAccess {
             let mut first = [0];
             stream.peek(&mut first).await?;
             if first[0] != MAGIC[0] {
-                return tls.answer(stream).await.map(Socket::Tls);
+                return tls.handshake(stream).await.map(Socket::Tls);
             }
         }
         Ok(Socket::Plain(stream))

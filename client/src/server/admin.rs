@@ -21,7 +21,7 @@ const CHUNKS_MAX: usize = 4;
 const ALREADY_RUNNING: &str =
     "this node runs already, and a backup begins a new cluster; name a node that waits for one";
 
-const NAMES_A_GROUP: &str = "the groups are listed only on a connection that names none";
+const NAMES_A_GROUP: &str = "the groups are listed only on a connection that names no group";
 
 /// Executes an admin call on `node`, which forwards to the leader if necessary. Returns the encoded result.
 pub(crate) async fn execute_admin_call<S: Queryable, D>(

@@ -20,7 +20,7 @@ pub(crate) struct RequestBudget {
 }
 
 /// A reservation in a [`RequestBudget`], released on drop.
-pub(crate) type RequestShare = OwnedSemaphorePermit;
+pub(crate) type RequestPermit = OwnedSemaphorePermit;
 
 impl RequestBudget {
     pub(crate) fn new(bytes_max: usize) -> Self {
@@ -30,7 +30,7 @@ impl RequestBudget {
     }
 
     /// Reserves `bytes`, waiting for capacity. A request larger than its half of the budget reserves the whole half.
-    pub(crate) async fn share(&self, bytes: usize) -> Option<RequestShare> {
+    pub(crate) async fn reserve(&self, bytes: usize) -> Option<RequestPermit> {
         let half = if bytes <= SMALL_BYTES_MAX { &self.small } else { &self.large };
         let bytes = u32::try_from(bytes + OVERHEAD_BYTES).unwrap_or(u32::MAX).min(self.half_bytes);
         half.clone().acquire_many_owned(bytes).await.ok()
@@ -47,7 +47,7 @@ pub(crate) struct ResponseBudget {
 }
 
 /// A reservation in a [`ResponseBudget`], released on drop.
-pub(crate) struct ResponseShare {
+pub(crate) struct ResponsePermit {
     bytes: usize,
     waiting_bytes: Arc<AtomicUsize>,
 }
@@ -59,15 +59,15 @@ impl ResponseBudget {
 
     /// Reserves `bytes`, unless that half of the budget is exhausted. The last reservation may exceed the limit, because a steady stream of
     /// responses would otherwise starve the largest responses.
-    pub(crate) fn share(&self, bytes: usize) -> Option<ResponseShare> {
+    pub(crate) fn reserve(&self, bytes: usize) -> Option<ResponsePermit> {
         let waiting_bytes = if bytes <= SMALL_BYTES_MAX { &self.small } else { &self.large }.clone();
-        let with_it = |waiting| (waiting <= self.bytes_max / 2).then_some(waiting + bytes);
-        waiting_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, with_it).ok()?;
-        Some(ResponseShare { bytes, waiting_bytes })
+        let add_bytes = |waiting| (waiting <= self.bytes_max / 2).then_some(waiting + bytes);
+        waiting_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add_bytes).ok()?;
+        Some(ResponsePermit { bytes, waiting_bytes })
     }
 }
 
-impl Drop for ResponseShare {
+impl Drop for ResponsePermit {
     fn drop(&mut self) {
         self.waiting_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
@@ -81,7 +81,7 @@ pub(crate) type Outgoing = (Bytes, Reservation);
 pub(crate) enum Reservation {
     Nothing,
     /// A response's share of the response budget.
-    Answer(ResponseShare),
+    Response(ResponsePermit),
     /// A slot in the bounded queue of a backup's unsent chunks.
     Chunk(OwnedSemaphorePermit),
 }

@@ -44,14 +44,19 @@ pub(crate) async fn server_handshake<P>(
     hello.resize(name.end + group_bytes + if proves { NONCE_BYTES } else { 0 }, 0);
     stream.read_exact(&mut hello[name.start..]).await?;
     let group = hello[name.end..][..group_bytes].try_into().map(u32::from_le_bytes);
-    let without = match access.without_secret(stream) {
-        Ok(without) => without,
+    let without_secret = match access.without_secret(stream) {
+        Ok(without_secret) => without_secret,
         Err(reason) => return refuse(stream, reason).await,
     };
-    let admitted =
-        if proves { challenge(stream, &hello, access, without).await? } else { Ok((without, None)) };
+    let admitted = if proves {
+        challenge(stream, &hello, access, without_secret).await?
+    } else {
+        Ok((without_secret, None))
+    };
     let (permission, proof) = match admitted {
-        Ok((Some(permission), proof)) => (without.map_or(permission, |other| other.max(permission)), proof),
+        Ok((Some(permission), proof)) => {
+            (without_secret.map_or(permission, |other| other.max(permission)), proof)
+        }
         // Checked before the cluster name, which must not be revealed to unauthenticated clients.
         Ok((None, _)) => {
             let reason = match stream {
@@ -63,11 +68,11 @@ pub(crate) async fn server_handshake<P>(
         }
         Err(WrongSecret) => return refuse(stream, WRONG_SECRET).await,
     };
-    let asked = &hello[name];
+    let requested = &hello[name];
     // An admin client may omit the name.
-    if asked != cluster.as_bytes() && !(proves && asked.is_empty()) {
-        let asked = String::from_utf8_lossy(asked);
-        return refuse(stream, &format!("it belongs to the cluster {cluster}, not to {asked}")).await;
+    if requested != cluster.as_bytes() && !(proves && requested.is_empty()) {
+        let requested = String::from_utf8_lossy(requested);
+        return refuse(stream, &format!("it belongs to the cluster {cluster}, not to {requested}")).await;
     }
     let permit = match take_permit(group.map_or(GroupId::ZERO, GroupId)) {
         Ok(permit) => permit,
@@ -93,19 +98,19 @@ async fn challenge(
     stream: &mut Socket,
     hello: &[u8],
     access: &ClientAccess,
-    without: Option<Permission>,
+    without_secret: Option<Permission>,
 ) -> io::Result<Result<Admitted, WrongSecret>> {
     let mut challenge = vec![CHALLENGE];
     challenge.extend_from_slice(&nonce()?);
     write_flushed(stream, &challenge).await?;
     if stream.read_u8().await? != PROOF {
-        return Ok(Ok((without, None)));
+        return Ok(Ok((without_secret, None)));
     }
     let mut proof = [0; PROOF_BYTES];
     stream.read_exact(&mut proof).await?;
     let proven = access.proven(&proof, hello, &challenge);
-    let own = |key: &Key| key.proof(Side::Called, hello, &challenge);
-    Ok(proven.map(|(permission, key)| (Some(permission), Some(own(key)))).ok_or(WrongSecret))
+    let server_proof = |key: &Key| key.proof(Side::Called, hello, &challenge);
+    Ok(proven.map(|(permission, key)| (Some(permission), Some(server_proof(key)))).ok_or(WrongSecret))
 }
 
 /// Sends a refusal with `reason`.
@@ -146,9 +151,9 @@ mod tests {
         cluster: &str,
     ) -> (Result<(), String>, Option<Permission>) {
         let [mut client, mut member] = connected().await;
-        let introducing = client_handshake(&mut client, cluster, GroupId::ZERO, credentials);
+        let client_side = client_handshake(&mut client, cluster, GroupId::ZERO, credentials);
         let (outcome, admitted) =
-            join!(introducing, server_handshake(&mut member, "orchard", access, |_| Ok(())));
+            join!(client_side, server_handshake(&mut member, "orchard", access, |_| Ok(())));
         (outcome, admitted.unwrap().map(|(permission, ())| permission))
     }
 
@@ -165,19 +170,26 @@ mod tests {
         );
         let (outcome, admitted) = run_handshake(&access, &proving(1), "meadow").await;
         assert!(outcome.unwrap_err().contains("orchard, not to meadow") && admitted.is_none());
-        for without in [ClientCredentials::default(), ClientCredentials::default().for_admin()] {
+        for without_secret in [ClientCredentials::default(), ClientCredentials::default().for_admin()] {
             // Not even the cluster's name is revealed.
             let refused = (Err(ASKS_FOR_SECRET.to_owned()), None);
-            assert_eq!(run_handshake(&access, &without, "meadow").await, refused, "{without:?}");
+            assert_eq!(
+                run_handshake(&access, &without_secret, "meadow").await,
+                refused,
+                "{without_secret:?}"
+            );
             let readable = access.clone().anonymous(Permission::Read);
-            assert_eq!(run_handshake(&readable, &without, "orchard").await, (Ok(()), Some(Permission::Read)));
+            assert_eq!(
+                run_handshake(&readable, &without_secret, "orchard").await,
+                (Ok(()), Some(Permission::Read))
+            );
         }
     }
 
     #[tokio::test]
     async fn reflected_proof_is_rejected() {
         let [mut client, mut member] = connected().await;
-        let posing = async {
+        let impersonating = async {
             let mut hello = [0; 9 + 7 + NONCE_BYTES];
             member.read_exact(&mut hello).await.unwrap();
             member.write_all(&[&[CHALLENGE][..], &[0; NONCE_BYTES]].concat()).await.unwrap();
@@ -189,7 +201,7 @@ mod tests {
         };
         let credentials = ClientCredentials::from(secret(1));
         let (outcome, ()) =
-            join!(client_handshake(&mut client, "orchard", GroupId::ZERO, &credentials), posing);
+            join!(client_handshake(&mut client, "orchard", GroupId::ZERO, &credentials), impersonating);
         assert_eq!(outcome, Err(UNPROVEN.to_owned()));
     }
 

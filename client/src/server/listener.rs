@@ -135,9 +135,9 @@ impl ClientListener {
     pub fn add_group<S: Queryable, D: 'static>(&self, node: Node<S, D>) -> Result<(), Error> {
         let Shared { cluster, node: id, .. } = &*self.shared;
         if (node.cluster(), node.id()) != (cluster, *id) {
-            let (other, of) = (node.id(), node.cluster());
+            let (other, other_cluster) = (node.id(), node.cluster());
             let reason = format!(
-                "this listener is that of node {id} of {cluster}, not of node {other} of {of}; open another one"
+                "this listener is that of node {id} of {cluster}, not of node {other} of {other_cluster}; open another one"
             );
             return Err(Error::Refused { reason });
         }
@@ -243,7 +243,7 @@ impl Shared {
 
     /// Serves a connection to `NO_GROUP`, which can only list the groups. Every permission allows that.
     async fn list_groups(&self, mut socket: Socket) -> Option<()> {
-        let Limits { config, answers, .. } = &*self.limits;
+        let Limits { config, responses, .. } = &*self.limits;
         loop {
             let contents =
                 timeout(config.idle_max, read_frame(&mut socket, OVERHEAD_BYTES)).await.ok()?.ok()?;
@@ -254,7 +254,7 @@ impl Shared {
                     reason: format!("no group has the number {NO_GROUP}; name another"),
                 }),
             };
-            let (frame, _share) = outgoing(number, true, (None, reply), None, "", answers);
+            let (frame, _share) = outgoing(number, true, (None, reply), None, "", responses);
             timeout(config.frame_max, write_flushed(&mut socket, &frame)).await.ok()?.ok()?;
         }
     }

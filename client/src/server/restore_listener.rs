@@ -123,15 +123,16 @@ impl RestoreListener {
                 "operators need neither secret nor certificate at {address}: any client that reaches it can give this node its state; set one with `ClientAccess`"
             );
         }
-        let (found, uploads) = mpsc::channel(1);
+        let (upload_sender, uploads) = mpsc::channel(1);
         let (shared, upload_lock) = (Arc::new((cluster.clone(), access)), Arc::<Mutex<()>>::default());
         let run_handshake = move |stream, is_admitted: Arc<AtomicBool>| {
-            let (shared, upload_lock, found) = (shared.clone(), upload_lock.clone(), found.clone());
+            let (shared, upload_lock, upload_sender) =
+                (shared.clone(), upload_lock.clone(), upload_sender.clone());
             async move {
                 if let Some(mut upload) = run_handshake(stream, &shared.0, &shared.1, &is_admitted).await {
                     let lock =
                         with_heartbeats(upload_lock.lock_owned(), &mut upload.writer, upload.number).await;
-                    let _ = found.send((upload, lock)).await;
+                    let _ = upload_sender.send((upload, lock)).await;
                 }
             }
         };
@@ -173,7 +174,7 @@ impl RestoreListener {
                 // The accept task ends only when the runtime shuts down.
                 return std::future::pending().await;
             };
-            if !upload.answer(Ok(Bytes::new())).await {
+            if !upload.reply(Ok(Bytes::new())).await {
                 continue;
             }
             let (to, from) = duplex(CHUNK_BYTES_MAX);
@@ -224,9 +225,10 @@ async fn run_handshake(
     enable_keepalive(&stream);
     let handshake = async {
         let mut socket = access.secure(stream).await.ok()?;
-        let only_0 = |group| if group == GroupId::ZERO { Ok(()) } else { Err(AWAITING_BACKUP.to_owned()) };
+        let only_group_zero =
+            |group| if group == GroupId::ZERO { Ok(()) } else { Err(AWAITING_BACKUP.to_owned()) };
         let (permission, ()) =
-            server_handshake(&mut socket, cluster.as_str(), access, only_0).await.ok()??;
+            server_handshake(&mut socket, cluster.as_str(), access, only_group_zero).await.ok()??;
         Some((permission, socket))
     };
     let (permission, socket) = timeout(IO_TIMEOUT, handshake).await.ok()??;
@@ -235,7 +237,7 @@ async fn run_handshake(
     let (number, call) = wire::decode_call(first.ok()?.ok()?).ok()?;
     let upload = Upload { number, reader, writer };
     let refused = |reason| Err(Error::Refused { reason });
-    let answer = match call {
+    let reply = match call {
         Call::Admin(AdminCall::Restore | AdminCall::AwaitsBackup) if permission < Permission::Administer => {
             refused(format!(
                 "this client may {permission}, not administer; the node's `ClientAccess` has to allow it that"
@@ -248,21 +250,21 @@ async fn run_handshake(
         Call::Admin(AdminCall::AwaitsBackup) => Ok(Bytes::from_static(&[1])),
         _ => refused(AWAITING_BACKUP.to_owned()),
     };
-    upload.end(answer).await;
+    upload.end(reply).await;
     None
 }
 
 impl Upload {
     /// Sends a reply. Returns whether the write succeeded.
-    async fn answer(&mut self, outcome: Result<Bytes, Error>) -> bool {
-        let answered = (None, outcome.map(Reply::Query));
-        let frame = wire::encode_reply(self.number, &answered, "");
+    async fn reply(&mut self, outcome: Result<Bytes, Error>) -> bool {
+        let call_result = (None, outcome.map(Reply::Query));
+        let frame = wire::encode_reply(self.number, &call_result, "");
         matches!(timeout(IO_TIMEOUT, write_flushed(&mut self.writer, &frame)).await, Ok(Ok(())))
     }
 
     /// Sends the final reply, and waits until the client closes the connection. Closing first with unread bytes could discard the reply.
     async fn end(mut self, outcome: Result<Bytes, Error>) {
-        if self.answer(outcome).await {
+        if self.reply(outcome).await {
             let _ = timeout(IO_TIMEOUT, copy(&mut self.reader, &mut sink())).await;
         }
     }

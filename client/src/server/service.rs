@@ -30,7 +30,7 @@ use crate::protocol::wire::{self, Call, CallResult, HEADER_BYTES, OVERHEAD_BYTES
 use crate::query::{READ_PANICKED, run_query};
 use crate::server::admin::{execute_admin_call, send_backup};
 use crate::server::budget::{
-    Outgoing, RequestBudget, RequestShare, Reservation, ResponseBudget, ResponseShare, SMALL_BYTES_MAX,
+    Outgoing, RequestBudget, RequestPermit, Reservation, ResponseBudget, ResponsePermit, SMALL_BYTES_MAX,
 };
 use crate::server::config::ClientListenerConfig;
 
@@ -38,13 +38,13 @@ use crate::server::config::ClientListenerConfig;
 pub(crate) struct Limits {
     pub(crate) config: ClientListenerConfig,
     requests: RequestBudget,
-    pub(crate) answers: ResponseBudget,
+    pub(crate) responses: ResponseBudget,
 }
 
 impl Limits {
     pub(crate) fn new(config: ClientListenerConfig) -> Self {
         let requests = RequestBudget::new(config.bytes_max);
-        Self { requests, answers: ResponseBudget::new(config.answers_bytes_max), config }
+        Self { requests, responses: ResponseBudget::new(config.answers_bytes_max), config }
     }
 }
 
@@ -139,7 +139,7 @@ async fn read_requests<S: Queryable, D: 'static>(
         while in_flight.len() >= server.limits.config.requests_max.max(1) {
             in_flight.join_next().await;
         }
-        let Some((contents, share)) = next_frame(&mut reader, &server, &mut in_flight).await else { break };
+        let Some((contents, permit)) = next_frame(&mut reader, &server, &mut in_flight).await else { break };
         let Ok((number, call)) = wire::decode_call(contents) else { break };
         let (server, replies) = (server.clone(), replies.clone());
         in_flight.spawn(async move {
@@ -147,7 +147,7 @@ async fn read_requests<S: Queryable, D: 'static>(
             let serving = async {
                 let (result, reserved) = handle_call(&server, number, call, permission, &replies).await;
                 // Released now, because a client that does not read must not delay the requests of others.
-                drop(share);
+                drop(permit);
                 let no_leader = matches!(result.1, Err(Error::NoLeader { removed: None, .. }));
                 let reason = if no_leader { server.node.status().why_no_leader() } else { None };
                 outgoing(
@@ -156,7 +156,7 @@ async fn read_requests<S: Queryable, D: 'static>(
                     result,
                     reserved,
                     &reason.unwrap_or_default(),
-                    &server.limits.answers,
+                    &server.limits.responses,
                 )
             };
             // Application code runs in here, such as the query decoder.
@@ -196,7 +196,7 @@ async fn handle_call<S: Queryable, D>(
     call: Call,
     permission: Permission,
     replies: &mpsc::Sender<Outgoing>,
-) -> (CallResult, Option<ResponseShare>) {
+) -> (CallResult, Option<ResponsePermit>) {
     let (required_permission, mut reserved) = (required_permission(&call), None);
     let reply = match call {
         _ if required_permission > permission => Err(Error::Refused {
@@ -205,23 +205,26 @@ async fn handle_call<S: Queryable, D>(
             ),
         }),
         Call::Request(Request::Query { level, query }) => {
-            let answers = server.limits.answers.clone();
-            let kept = run_query(&server.node, level, query, move |answer| reserve(answer, &answers)).await;
-            kept.map(|(answer, share)| {
-                reserved = share;
-                Reply::Query(answer)
+            let responses = server.limits.responses.clone();
+            let result =
+                run_query(&server.node, level, query, move |response| reserve(response, &responses)).await;
+            result.map(|(response, permit)| {
+                reserved = permit;
+                Reply::Query(response)
             })
         }
-        Call::Request(Request::Session { op: SessionOp::Open { idle_max_ms }, .. }) => {
-            server.node.open_session(idle_max_ms).await.map(|(index, answer)| Reply::Session(index, answer))
-        }
+        Call::Request(Request::Session { op: SessionOp::Open { idle_max_ms }, .. }) => server
+            .node
+            .open_session(idle_max_ms)
+            .await
+            .map(|(index, response)| Reply::Session(index, response)),
         Call::Request(Request::Session { op, command }) => {
-            let answers = server.limits.answers.clone();
-            let keep = move |answer| reserve_in_session(answer, &answers);
-            server.node.propose_in_session_with(op, command, keep).await.and_then(|(index, kept)| {
-                let (answer, share) = kept?;
-                reserved = share;
-                Ok(Reply::Session(index, answer))
+            let responses = server.limits.responses.clone();
+            let keep = move |response| reserve_in_session(response, &responses);
+            server.node.propose_in_session_with(op, command, keep).await.and_then(|(index, result)| {
+                let (response, permit) = result?;
+                reserved = permit;
+                Ok(Reply::Session(index, response))
             })
         }
         Call::Admin(AdminCall::Backup { is_local }) => {
@@ -236,26 +239,26 @@ async fn handle_call<S: Queryable, D>(
 
 /// Reserves budget for a query result, or drops the result. Must run inside the query: the node runs all waiting queries back to back, so
 /// if the request tasks reserved budget, all results would be in memory before the first reservation.
-fn reserve(answer: Bytes, answers: &ResponseBudget) -> Result<(Bytes, Option<ResponseShare>), Error> {
-    if answer.len() > wire::ANSWER_BYTES_MAX {
-        return Err(Error::TooLarge { bytes: answer.len(), bytes_max: wire::ANSWER_BYTES_MAX });
+fn reserve(response: Bytes, responses: &ResponseBudget) -> Result<(Bytes, Option<ResponsePermit>), Error> {
+    if response.len() > wire::RESPONSE_BYTES_MAX {
+        return Err(Error::TooLarge { bytes: response.len(), bytes_max: wire::RESPONSE_BYTES_MAX });
     }
-    if answer.len() <= UNCOUNTED_BYTES_MAX {
-        return Ok((answer, None));
+    if response.len() <= UNCOUNTED_BYTES_MAX {
+        return Ok((response, None));
     }
-    let share = answers.share(answer.len()).ok_or(Error::Busy { bytes_max: answers.bytes_max })?;
-    Ok((answer, Some(share)))
+    let permit = responses.reserve(response.len()).ok_or(Error::Busy { bytes_max: responses.bytes_max })?;
+    Ok((response, Some(permit)))
 }
 
 /// Reserves budget for a command's response as the command is applied, because the node applies all commands of an entry back to back.
 /// A dropped response stays cached in the session.
 fn reserve_in_session(
-    answer: SessionAnswer,
-    answers: &ResponseBudget,
-) -> Result<(SessionAnswer, Option<ResponseShare>), Error> {
-    let SessionAnswer::Answered(answer) = answer else { return Ok((answer, None)) };
-    match reserve(answer, answers) {
-        Ok((answer, share)) => Ok((SessionAnswer::Answered(answer), share)),
+    response: SessionAnswer,
+    responses: &ResponseBudget,
+) -> Result<(SessionAnswer, Option<ResponsePermit>), Error> {
+    let SessionAnswer::Answered(response) = response else { return Ok((response, None)) };
+    match reserve(response, responses) {
+        Ok((response, permit)) => Ok((SessionAnswer::Answered(response), permit)),
         Err(Error::TooLarge { .. }) => Ok((SessionAnswer::CarriedOut, None)),
         Err(_) => Err(Error::OutcomeUnknown { reason: NOT_READ }),
     }
@@ -263,27 +266,27 @@ fn reserve_in_session(
 
 /// Size in bytes up to which a reply needs no budget, because an error reply would be no smaller.
 const UNCOUNTED_BYTES_MAX: usize = 256;
-const NOT_READ: &str = "there was no room for its answer, because clients have not read earlier ones";
+const NOT_READ: &str = "the response budget is exhausted, because clients have not read earlier responses";
 
 /// Encodes a reply. If the response budget is exhausted, encodes an error instead, and the client retries.
 pub(crate) fn outgoing(
     number: u64,
     is_read_only: bool,
     (leader, reply): CallResult,
-    reserved: Option<ResponseShare>,
+    reserved: Option<ResponsePermit>,
     reason: &str,
-    answers: &ResponseBudget,
+    responses: &ResponseBudget,
 ) -> Outgoing {
     let frame = wire::encode_reply(number, &(leader, reply), reason);
     if frame.len() <= UNCOUNTED_BYTES_MAX {
         return (frame, Reservation::Nothing);
     }
-    if let Some(share) = reserved.or_else(|| answers.share(frame.len())) {
-        return (frame, Reservation::Answer(share));
+    if let Some(permit) = reserved.or_else(|| responses.reserve(frame.len())) {
+        return (frame, Reservation::Response(permit));
     }
     // A query changes nothing. A command was applied, and its session deduplicates the retry.
     let refusal = if is_read_only {
-        Error::Busy { bytes_max: answers.bytes_max }
+        Error::Busy { bytes_max: responses.bytes_max }
     } else {
         Error::OutcomeUnknown { reason: NOT_READ }
     };
@@ -295,7 +298,7 @@ async fn next_frame<S: Queryable, D>(
     reader: &mut Reader,
     server: &GroupService<S, D>,
     in_flight: &mut JoinSet<()>,
-) -> Option<(Bytes, RequestShare)> {
+) -> Option<(Bytes, RequestPermit)> {
     let mut header = [0; HEADER_BYTES];
     let mut reading = pin!(reader.read_exact(&mut header));
     loop {
@@ -316,12 +319,12 @@ async fn next_frame<S: Queryable, D>(
         return None;
     }
     let mut contents = vec![0; len.min(SMALL_BYTES_MAX)];
-    within(server.limits.config.frame_max, reader.read_exact(&mut contents)).await?;
+    with_timeout(server.limits.config.frame_max, reader.read_exact(&mut contents)).await?;
     // Reserve only after the first bytes: a client that announces a large frame and sends little must not hold budget.
-    let share = server.limits.requests.share(len).await?;
-    within(server.limits.config.frame_max, read_rest(reader, &mut contents, len)).await?;
+    let permit = server.limits.requests.reserve(len).await?;
+    with_timeout(server.limits.config.frame_max, read_rest(reader, &mut contents, len)).await?;
     wire::check(&contents, checksum).ok()?;
-    Some((contents.into(), share))
+    Some((contents.into(), permit))
 }
 
 /// Timeout of each 64 KiB of a large request. A client that stalls loses its connection, which frees its budget.
@@ -331,9 +334,9 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 async fn read_rest(reader: &mut Reader, contents: &mut Vec<u8>, len: usize) -> io::Result<()> {
     contents.reserve_exact(len - contents.len());
     while contents.len() < len {
-        let there = contents.len();
-        contents.resize(len.min(there + SMALL_BYTES_MAX), 0);
-        timeout(STALL_TIMEOUT, reader.read_exact(&mut contents[there..])).await??;
+        let received = contents.len();
+        contents.resize(len.min(received + SMALL_BYTES_MAX), 0);
+        timeout(STALL_TIMEOUT, reader.read_exact(&mut contents[received..])).await??;
     }
     Ok(())
 }
@@ -341,16 +344,16 @@ async fn read_rest(reader: &mut Reader, contents: &mut Vec<u8>, len: usize) -> i
 /// Writes queued frames until the queue closes or a write fails or times out.
 async fn write(mut writer: Writer, mut queue: mpsc::Receiver<Outgoing>, config: &ClientListenerConfig) {
     let mut is_for_backup = false;
-    while let Some((frame, held)) = queue.recv().await {
+    while let Some((frame, reservation)) = queue.recv().await {
         // A backup may go to a slow disk or network, and holds little memory meanwhile, so it gets the longer timeout.
-        is_for_backup |= matches!(held, Reservation::Chunk(_));
+        is_for_backup |= matches!(reservation, Reservation::Chunk(_));
         let max = if is_for_backup { config.idle_max } else { config.frame_max };
-        if within(max, write_flushed(&mut writer, &frame)).await.is_none() {
+        if with_timeout(max, write_flushed(&mut writer, &frame)).await.is_none() {
             break;
         }
     }
 }
 
-async fn within<T>(max: Duration, work: impl Future<Output = io::Result<T>>) -> Option<T> {
+async fn with_timeout<T>(max: Duration, work: impl Future<Output = io::Result<T>>) -> Option<T> {
     timeout(max, work).await.ok()?.ok()
 }

@@ -88,7 +88,7 @@ impl ListenerTls {
     /// # Errors
     /// If the file cannot be read or has the wrong content.
     pub fn admit(self, permission: Permission, authority: impl AsRef<Path>) -> Result<Self, TransportError> {
-        self.admitting(permission, authority.as_ref().into())
+        self.with_client_ca(permission, authority.as_ref().into())
     }
 
     /// Adds a client CA like [`admit`](Self::admit), from memory.
@@ -96,11 +96,11 @@ impl ListenerTls {
     /// # Errors
     /// If `authority` holds no valid certificate.
     pub fn admit_pem(self, permission: Permission, authority: &[u8]) -> Result<Self, TransportError> {
-        self.admitting(permission, authority.into())
+        self.with_client_ca(permission, authority.into())
     }
 
-    fn admitting(self, permission: Permission, authority: Source) -> Result<Self, TransportError> {
-        Ok(Self { files: self.files.with(|files| files.admitted.push((permission, authority)))? })
+    fn with_client_ca(self, permission: Permission, authority: Source) -> Result<Self, TransportError> {
+        Ok(Self { files: self.files.derive(|files| files.admitted.push((permission, authority)))? })
     }
 
     /// Reloads the files. New connections use the new certificates; existing connections are not affected.
@@ -129,7 +129,7 @@ impl ListenerTls {
         &self,
         stream: TcpStream,
     ) -> io::Result<(impl AsyncRead + AsyncWrite + Send + Unpin + use<>, Option<Permission>)> {
-        let stream = self.answer(stream).await?;
+        let stream = self.handshake(stream).await?;
         let permission = self.permission(&stream);
         Ok((stream, permission))
     }
@@ -142,22 +142,22 @@ impl ListenerTls {
         self,
         stream: TcpStream,
     ) -> io::Result<impl AsyncRead + AsyncWrite + Send + Unpin + use<>> {
-        answer(self.files.loaded(|loaded| loaded.http.clone()), stream).await
+        accept_tls(self.files.loaded(|loaded| loaded.http.clone()), stream).await
     }
 
-    pub(crate) async fn answer(&self, stream: TcpStream) -> io::Result<Box<TlsStream<TcpStream>>> {
-        answer(self.files.loaded(|loaded| loaded.config.clone()), stream).await
+    pub(crate) async fn handshake(&self, stream: TcpStream) -> io::Result<Box<TlsStream<TcpStream>>> {
+        accept_tls(self.files.loaded(|loaded| loaded.config.clone()), stream).await
     }
 
     /// Returns the highest permission that the client's certificate grants.
     pub(crate) fn permission(&self, stream: &TlsStream<TcpStream>) -> Option<Permission> {
-        let (own, intermediates) = stream.get_ref().1.peer_certificates()?.split_first()?;
+        let (certificate, intermediates) = stream.get_ref().1.peer_certificates()?.split_first()?;
         let admitted = self.files.loaded(|loaded| loaded.admitted.clone());
         let signs = |authority: &Arc<dyn ClientCertVerifier>| {
-            authority.verify_client_cert(own, intermediates, UnixTime::now()).is_ok()
+            authority.verify_client_cert(certificate, intermediates, UnixTime::now()).is_ok()
         };
-        let given = admitted.iter().filter(|(_, authority)| signs(authority));
-        given.map(|(permission, _)| *permission).max()
+        let granting = admitted.iter().filter(|(_, authority)| signs(authority));
+        granting.map(|(permission, _)| *permission).max()
     }
 
     /// Returns whether any client CA is configured.
@@ -172,7 +172,7 @@ const HTTP: &[u8] = b"http/1.1";
 /// Maximum number of bytes drained from a client after a failed TLS handshake.
 const UNREAD_BYTES_MAX: u64 = 64 << 10;
 
-async fn answer(config: Arc<ServerConfig>, stream: TcpStream) -> io::Result<Box<TlsStream<TcpStream>>> {
+async fn accept_tls(config: Arc<ServerConfig>, stream: TcpStream) -> io::Result<Box<TlsStream<TcpStream>>> {
     match TlsAcceptor::from(config).accept(stream).into_fallible().await {
         Ok(stream) => Ok(Box::new(stream.into())),
         Err((error, mut stream)) => {
@@ -188,7 +188,7 @@ impl Sources for Files {
     type Loaded = Loaded;
 
     fn load(&self) -> Result<Loaded, TransportError> {
-        let own = Certificate::parse(&self.certificate.read()?, &self.key.read()?, "the node's")?;
+        let certificate = Certificate::parse(&self.certificate.read()?, &self.key.read()?, "the node's")?;
         let (mut admitted, mut all) = (Vec::new(), RootCertStore::empty());
         for (permission, authority) in &self.admitted {
             let remedy = "give the one that signs the clients' certificates";
@@ -196,8 +196,13 @@ impl Sources for Files {
             all.roots.extend(authorities.roots.iter().cloned());
             admitted.push((*permission, tls::callers(authorities, false)?));
         }
-        let nobody = WebPkiClientVerifier::no_client_auth();
-        let callers = if all.is_empty() { nobody.clone() } else { tls::callers(Arc::new(all), true)? };
-        Ok(Loaded { config: own.server(callers, PROTOCOL)?, http: own.server(nobody, HTTP)?, admitted })
+        let no_client_auth = WebPkiClientVerifier::no_client_auth();
+        let callers =
+            if all.is_empty() { no_client_auth.clone() } else { tls::callers(Arc::new(all), true)? };
+        Ok(Loaded {
+            config: certificate.server(callers, PROTOCOL)?,
+            http: certificate.server(no_client_auth, HTTP)?,
+            admitted,
+        })
     }
 }

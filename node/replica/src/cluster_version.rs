@@ -192,12 +192,13 @@ mod tests {
         let agreement = entry(version(1, 7).agreement(ClusterId([3; 16])));
         assert_eq!(ClusterVersion::cluster_id_in(&agreement), Some(ClusterId([3; 16])));
         assert_eq!(ClusterVersion::agreed_in(&agreement), Some(version(1, 7)));
-        let mut command = agreement.commands().next().expect("one").expect("a whole one");
-        let error = SessionOp::decode(&mut command).expect_err("a member of the first release stops at it");
+        let mut command =
+            agreement.commands().next().expect("the entry has a command").expect("the command is complete");
+        let error = SessionOp::decode(&mut command).expect_err("release 0.1.0 cannot decode an agreement");
         assert!(error.0.contains("unknown kind"), "{error}");
         let mut body = BytesMut::new();
         let op = SessionOp::Open { idle_max_ms: 5 };
-        consensus_api::Commands::push_in_session(&mut body, &op, &[]).expect("a small one");
+        consensus_api::Commands::push_in_session(&mut body, &op, &[]).expect("the command is small");
         assert_eq!(ClusterVersion::agreed_in(&entry(body.freeze())), None);
         assert_eq!(ClusterVersion::agreed_in(&entry(agreement.body.slice(..9))), None);
     }

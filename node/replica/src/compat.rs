@@ -229,9 +229,9 @@ mod tests {
             |command_bytes_max| Options { command_bytes_max, ..Options::default() }.check(usize::MAX).is_ok();
         let op = SessionOp::Command { session: SessionId::default(), sequence: 1, acknowledged: 1 };
         let fits = |bytes| Commands::push_in_session(&mut BytesMut::new(), &op, &vec![0; bytes]).is_ok();
-        let most = record::BODY_BYTES_MAX - 4 - SessionOp::BYTES_MAX;
-        assert_eq!((check(most), fits(most)), (true, true));
-        assert_eq!((check(most + 1), fits(most + 1)), (false, false));
+        let bytes_max = record::BODY_BYTES_MAX - 4 - SessionOp::BYTES_MAX;
+        assert_eq!((check(bytes_max), fits(bytes_max)), (true, true));
+        assert_eq!((check(bytes_max + 1), fits(bytes_max + 1)), (false, false));
     }
 
     #[test]

@@ -153,43 +153,43 @@ impl NodeConfig {
 
     /// Checks the constraints between the options.
     fn check_consistency(&self) -> Result<(), OptionError> {
-        let wrong = |option, problem| Err(OptionError::new(option, problem));
+        let invalid = |option, problem| Err(OptionError::new(option, problem));
         let (min, max) = (self.election_timeout_min, self.election_timeout_max);
         if min / 2 < self.heartbeat {
             let heartbeat = self.heartbeat;
             let problem = format!(
                 "is {min:?}; it must be at least twice the heartbeat of {heartbeat:?}, ten times is usual"
             );
-            return wrong("election_timeout_min", problem);
+            return invalid("election_timeout_min", problem);
         }
         if max < min {
             let problem =
                 format!("is {max:?}; it must not be below election_timeout_min, {min:?}: twice is usual");
-            return wrong("election_timeout_max", problem);
+            return invalid("election_timeout_max", problem);
         }
         if self.request_deadline < max {
             let deadline = self.request_deadline;
             let problem = format!(
                 "is {deadline:?}; it must not be below election_timeout_max, {max:?}: twice is usual"
             );
-            return wrong("request_deadline", problem);
+            return invalid("request_deadline", problem);
         }
         let command = self.command_bytes_max;
         if command > self.request_bytes_max {
             let requests = self.request_bytes_max;
             let problem = format!("is {command}; it must not exceed request_bytes_max, {requests}");
-            return wrong("command_bytes_max", problem);
+            return invalid("command_bytes_max", problem);
         }
         // In an entry, the `SessionOp` precedes the command.
         if command + SessionOp::BYTES_MAX + 4 > record::BODY_BYTES_MAX {
-            return wrong(
+            return invalid(
                 "command_bytes_max",
                 format!("is {command}; it must stay {} bytes below 64 MiB", SessionOp::BYTES_MAX + 4),
             );
         }
         if self.entry_bytes_max + 4 > record::BODY_BYTES_MAX {
             let problem = format!("is {}; it must stay 4 bytes below 64 MiB", self.entry_bytes_max);
-            return wrong("entry_bytes_max", problem);
+            return invalid("entry_bytes_max", problem);
         }
         Ok(())
     }

@@ -59,7 +59,7 @@ impl SnapshotHeader {
         from.read_exact(&mut format)?;
         from.read_exact(&mut time)?;
         let ((version, origin), has_sessions) = match u64::from_le_bytes(format) {
-            WITH_AGREEMENT => (agreed(from)?, true),
+            WITH_AGREEMENT => (read_agreement(from)?, true),
             WITH_SESSIONS => ((ClusterVersion::default(), None), true),
             WITHOUT_SESSIONS => ((ClusterVersion::default(), None), false),
             _ => return Err(Failure("the snapshot was written by a newer version".to_owned())),
@@ -69,12 +69,12 @@ impl SnapshotHeader {
 }
 
 /// Reads the agreed version and the origin. Ignores the bytes that a later release may append.
-fn agreed(from: &mut dyn Read) -> Result<(ClusterVersion, Option<Origin>), Failure> {
+fn read_agreement(from: &mut dyn Read) -> Result<(ClusterVersion, Option<Origin>), Failure> {
     let mut len = [0; 4];
     from.read_exact(&mut len)?;
     let (len, mut agreed) = (u32::from_le_bytes(len), Vec::new());
     from.take(len.into()).read_to_end(&mut agreed)?;
-    let cut_short = |_| Failure("what the members agreed on is cut short in the snapshot".to_owned());
+    let cut_short = |_| Failure("the agreed version in the snapshot is cut short".to_owned());
     let agreed = &mut Bytes::from(agreed);
     let version = ClusterVersion::decode(agreed).map_err(cut_short)?;
     let has_origin = version.has_cluster_ids() && !agreed.is_empty();

@@ -74,7 +74,7 @@ impl fmt::Display for Removal {
             None => write!(f, "this node was removed from the cluster by entry {at}")?,
             Some(by) => write!(
                 f,
-                "this node was removed from the cluster: node {by}, which has come to entry {at}, does not know it"
+                "this node was removed from the cluster: node {by}, which has reached entry {at}, does not know it"
             )?,
         }
         f.write_str("; shut it down, or add it again on a member")
@@ -121,8 +121,8 @@ impl Status {
     /// Explains why this node has no leader, with the remedy. Call it after an [`Error::NoLeader`](consensus_api::Error::NoLeader). Returns
     /// `None` if the node has a leader or, with a leaderless engine, if it reaches a majority.
     pub fn why_no_leader(&self) -> Option<String> {
-        let has_none = self.leader.is_none() || self.role == Role::Peer;
-        if !has_none || self.stopped.is_some() {
+        let has_no_leader = self.leader.is_none() || self.role == Role::Peer;
+        if !has_no_leader || self.stopped.is_some() {
             return None;
         }
         if let Some(removal) = &self.removed {
@@ -133,36 +133,38 @@ impl Status {
         }
         let (members, node) = (&self.membership, self.node);
         if !members.contains(node) {
-            return Some(format!("node {node} waits to be added to a cluster; add it on a member of that"));
+            return Some(format!(
+                "node {node} waits to be added to a cluster; add it on a member of that cluster"
+            ));
         }
-        let away = self
+        let unreachable = self
             .connections
             .iter()
             .filter(|peer| peer.reach != ConnectionState::Open && members.is_voter(peer.peer));
         // The other members are running, and reject this process as a duplicate of its node.
-        let mut refusals = away.clone().filter_map(|peer| peer.refusal.as_ref());
+        let mut refusals = unreachable.clone().filter_map(|peer| peer.refusal.as_ref());
         let duplicate = refusals.find(|refusal| refusal.kind == PeerRefusalKind::SameNode);
-        let away: Vec<String> = away.map(describe).collect();
+        let unreachable: Vec<String> = unreachable.map(describe).collect();
         let is_bootstrapped = self.last > Index::ZERO || members.store(node).is_some();
-        if self.role == Role::Peer && is_bootstrapped && away.len() * 2 < members.voters().len() {
+        if self.role == Role::Peer && is_bootstrapped && unreachable.len() * 2 < members.voters().len() {
             return None;
         }
         if let Some(refusal) = duplicate {
             return Some(refusal.reason.to_string());
         }
-        Some(match (is_bootstrapped, away.is_empty()) {
+        Some(match (is_bootstrapped, unreachable.is_empty()) {
             (false, false) => format!(
                 "the cluster is not bootstrapped yet: all initial members must run and connect once; start {}",
-                away.join(", ")
+                unreachable.join(", ")
             ),
             (false, true) => "the cluster is not bootstrapped yet: its initial members are about to connect, or were started with \
                               different lists of members"
                 .to_owned(),
             (true, false) => format!(
                 "a majority of the voters must run and reach each other; start {}",
-                away.join(", ")
+                unreachable.join(", ")
             ),
-            (true, true) => "the voters are about to elect one".to_owned(),
+            (true, true) => "the voters are about to elect a leader".to_owned(),
         })
     }
 }

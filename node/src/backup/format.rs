@@ -42,13 +42,13 @@ pub(crate) struct BackupWriter<W> {
 impl<W: AsyncWrite + Unpin> BackupWriter<W> {
     /// Writes the preamble and the description.
     pub(crate) async fn begin(to: W, info: &BackupInfo, commands: &PayloadSchema) -> io::Result<Self> {
-        let described = describe(info, commands);
+        let description = encode_description(info, commands);
         let mut preamble = BytesMut::with_capacity(PREAMBLE_BYTES);
         preamble.put_slice(MAGIC);
         preamble.put_u32_le(VERSION);
-        preamble.put_u32_le(described.len() as u32);
+        preamble.put_u32_le(description.len() as u32);
         let mut writer = Self { to, crc: 0, since_crc: 0 };
-        for part in [&preamble[..], &described] {
+        for part in [&preamble[..], &description] {
             writer.put(part).await?;
             writer.write_checksum().await?;
         }
@@ -92,19 +92,19 @@ impl<W: AsyncWrite + Unpin> BackupWriter<W> {
 
 /// Reads a backup. All data that it returns has passed its checksum.
 pub(crate) struct BackupReader<R> {
-    from: Checked<R>,
+    from: CheckedReader<R>,
     /// The description. Its `checksum` is set once the last chunk has been read.
     pub(crate) info: BackupInfo,
     /// The schema of the service's commands.
     pub(crate) commands: PayloadSchema,
     /// Bytes of the state that have not been read yet.
-    left: u64,
+    remaining_bytes: u64,
 }
 
 impl<R: AsyncRead + Unpin> BackupReader<R> {
     /// Reads the preamble and the description.
     pub(crate) async fn open(from: R) -> Result<Self, BackupError> {
-        let mut from = Checked { from, offset: 0, crc: 0 };
+        let mut from = CheckedReader { from, offset: 0, crc: 0 };
         let preamble = from.read(PREAMBLE_BYTES + CRC_BYTES).await?;
         let magic = &preamble[..preamble.len().min(MAGIC.len())];
         if !MAGIC.starts_with(magic) {
@@ -115,24 +115,25 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
         if found != VERSION {
             return Err(BackupError::Version { found, supported: VERSION });
         }
-        let begins = from.offset;
+        let start = from.offset;
         // The checksum is correct, so the writer produced these bytes.
-        let malformed = |to| BackupError::Damaged { from: begins, to };
+        let malformed = |to| BackupError::Damaged { from: start, to };
         if len > DESCRIPTION_BYTES_MAX {
-            return Err(malformed(begins));
+            return Err(malformed(start));
         }
-        let described = from.section(len).await?;
-        let (info, commands) = read_description(described).ok_or_else(|| malformed(from.offset))?;
-        let left = info.state_bytes;
-        Ok(Self { from, info, commands, left })
+        let description = from.section(len).await?;
+        let (info, commands) = read_description(description).ok_or_else(|| malformed(from.offset))?;
+        let remaining_bytes = info.state_bytes;
+        Ok(Self { from, info, commands, remaining_bytes })
     }
 
     /// Returns the next chunk of the state, of at most [`CHUNK_BYTES`]. Returns `None` after the last chunk, and fails if more bytes
     /// follow.
     pub(crate) async fn chunk(&mut self) -> Result<Option<Bytes>, BackupError> {
-        if self.left > 0 {
-            let len = usize::try_from(self.left).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
-            self.left -= len as u64;
+        if self.remaining_bytes > 0 {
+            let len = usize::try_from(self.remaining_bytes)
+                .map_or(CHUNK_BYTES, |remaining_bytes| remaining_bytes.min(CHUNK_BYTES));
+            self.remaining_bytes -= len as u64;
             return self.from.section(len).await.map(Some);
         }
         let end = self.from.offset;
@@ -145,14 +146,14 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
 }
 
 /// A reader of sections that are each followed by a checksum.
-struct Checked<R> {
+struct CheckedReader<R> {
     from: R,
     /// Bytes read so far.
     offset: u64,
     crc: u32,
 }
 
-impl<R: AsyncRead + Unpin> Checked<R> {
+impl<R: AsyncRead + Unpin> CheckedReader<R> {
     /// Reads and verifies the next section, which has `len` bytes.
     async fn section(&mut self, len: usize) -> Result<Bytes, BackupError> {
         let bytes = self.read(len + CRC_BYTES).await?;
@@ -189,7 +190,7 @@ impl<R: AsyncRead + Unpin> Checked<R> {
 }
 
 /// Encodes the description, as `docs/log-format.md` specifies.
-fn describe(info: &BackupInfo, commands: &PayloadSchema) -> Bytes {
+fn encode_description(info: &BackupInfo, commands: &PayloadSchema) -> Bytes {
     let BackupInfo { cluster, engine, service, index, log_time, taken_at, .. } = info;
     let mut out = BytesMut::new();
     for number in [index.0, log_time.0, taken_at.0, info.state_bytes] {
@@ -213,10 +214,10 @@ fn read_description(mut from: Bytes) -> Option<(BackupInfo, PayloadSchema)> {
     let (index, log_time, taken_at) = (Index(number()?), LogTime(number()?), LogTime(number()?));
     let state_bytes = number()?;
     let version = ClusterVersion::decode(from).ok()?;
-    let cluster = ClusterName::new(&text(from)?)?;
-    let (engine, service) = (text(from)?, text(from)?);
-    let membership = Membership::decode(&part(from)?).ok()?;
-    let commands = PayloadSchema::decode(&part(from)?);
+    let cluster = ClusterName::new(&take_text(from)?)?;
+    let (engine, service) = (take_text(from)?, take_text(from)?);
+    let membership = Membership::decode(&take_field(from)?).ok()?;
+    let commands = PayloadSchema::decode(&take_field(from)?);
     let checksum = 0;
     let info = BackupInfo {
         cluster,
@@ -233,11 +234,11 @@ fn read_description(mut from: Bytes) -> Option<(BackupInfo, PayloadSchema)> {
     Some((info, commands))
 }
 
-fn part(from: &mut Bytes) -> Option<Bytes> {
+fn take_field(from: &mut Bytes) -> Option<Bytes> {
     let len = from.try_get_u32_le().ok()? as usize;
     (len <= from.len()).then(|| from.split_to(len))
 }
 
-fn text(from: &mut Bytes) -> Option<String> {
-    String::from_utf8(part(from)?.to_vec()).ok()
+fn take_text(from: &mut Bytes) -> Option<String> {
+    String::from_utf8(take_field(from)?.to_vec()).ok()
 }

@@ -30,7 +30,7 @@ fn write(info: &BackupInfo, state: &[u8]) -> (Vec<u8>, u32) {
         }
         writer.finish().await
     };
-    let checksum = written.now_or_never().expect("memory is ready").unwrap();
+    let checksum = written.now_or_never().expect("I/O in memory completes at once").unwrap();
     (file, checksum)
 }
 
@@ -40,7 +40,7 @@ fn state(bytes: usize, seed: u64) -> Vec<u8> {
 }
 
 fn read(file: &[u8]) -> Result<BackupInfo, BackupError> {
-    BackupInfo::read(file).now_or_never().expect("memory is ready")
+    BackupInfo::read(file).now_or_never().expect("I/O in memory completes at once")
 }
 
 /// A state of 2 full chunks and a partial chunk.
@@ -65,13 +65,13 @@ fn backup_any_size_round_trips() {
 #[test]
 fn read_flipped_bit_fails_with_position() {
     let (mut file, _) = write(&info(BYTES as u64), &state(BYTES, 1));
-    let begins = file.len() - BYTES;
+    let start = file.len() - BYTES;
     let mut prng = Prng(2);
-    let anywhere: Vec<usize> = (0..200).map(|_| prng.below(file.len() as u64) as usize).collect();
-    for at in (0..begins + 20).chain(anywhere).chain(file.len() - 20..file.len()) {
+    let random_positions: Vec<usize> = (0..200).map(|_| prng.below(file.len() as u64) as usize).collect();
+    for at in (0..start + 20).chain(random_positions).chain(file.len() - 20..file.len()) {
         let bit = 1 << prng.below(8);
         file[at] ^= bit;
-        match read(&file).expect_err("it was changed") {
+        match read(&file).expect_err("a bit was flipped") {
             BackupError::NotABackup => assert!(at < 8),
             BackupError::Damaged { from, to } => {
                 assert!((from..to).contains(&(at as u64)), "{at}: {from}..{to}");
@@ -80,22 +80,22 @@ fn read_flipped_bit_fails_with_position() {
         }
         file[at] ^= bit;
     }
-    read(&file).expect("it is whole again");
+    read(&file).expect("all bits are restored");
 }
 
 #[test]
 fn read_truncated_or_extended_backup_fails() {
     let (mut file, _) = write(&info(BYTES as u64), &state(BYTES, 1));
     let mut prng = Prng(3);
-    let anywhere: Vec<usize> = (0..100).map(|_| prng.below(file.len() as u64) as usize).collect();
-    for len in (0..400).chain(anywhere).chain(file.len() - 20..file.len()) {
-        let error = read(&file[..len]).expect_err("it was cut");
+    let random_positions: Vec<usize> = (0..100).map(|_| prng.below(file.len() as u64) as usize).collect();
+    for len in (0..400).chain(random_positions).chain(file.len() - 20..file.len()) {
+        let error = read(&file[..len]).expect_err("the backup is truncated");
         assert!(matches!(error, BackupError::CutOff { bytes } if bytes == len as u64), "{len}: {error}");
     }
-    let whole = file.len() as u64;
+    let complete_len = file.len() as u64;
     file.push(0);
     let error = read(&file).expect_err("a byte follows");
-    assert!(matches!(error, BackupError::Surplus { end } if end == whole), "{error}");
+    assert!(matches!(error, BackupError::Surplus { end } if end == complete_len), "{error}");
 }
 
 #[test]
@@ -103,14 +103,14 @@ fn read_chunk_from_other_position_or_backup_fails() {
     let (info, state) = (info(BYTES as u64), state(BYTES, 1));
     let (file, _) = write(&info, &state);
     let (later, _) = write(&BackupInfo { taken_at: LogTime(9), ..info.clone() }, &state);
-    let sealed = CHUNK_BYTES + 4;
+    let stride = CHUNK_BYTES + 4;
     let first = file.len() - (BYTES + 3 * 4);
-    for (from, begins) in [(&file, first), (&later, first + sealed)] {
+    for (from, start) in [(&file, first), (&later, first + stride)] {
         let mut mixed = file.clone();
-        mixed[first + sealed..][..sealed].copy_from_slice(&from[begins..][..sealed]);
+        mixed[first + stride..][..stride].copy_from_slice(&from[start..][..stride]);
         let error = read(&mixed).expect_err("a chunk was replaced");
-        let begins = (first + sealed) as u64;
-        assert!(matches!(error, BackupError::Damaged { from, .. } if from == begins), "{error}");
+        let start = (first + stride) as u64;
+        assert!(matches!(error, BackupError::Damaged { from, .. } if from == start), "{error}");
     }
 }
 
@@ -118,24 +118,24 @@ fn read_chunk_from_other_position_or_backup_fails() {
 #[test]
 fn read_fuzzed_description_never_panics() {
     let (file, _) = write(&info(0), &[]);
-    let described = &file[20..file.len() - 4];
+    let description = &file[20..file.len() - 4];
     let mut prng = Prng(4);
     for _ in 0..20_000 {
-        let mut described = described.to_vec();
+        let mut description = description.to_vec();
         for _ in 0..=prng.below(3) {
-            let at = prng.below(described.len() as u64) as usize;
+            let at = prng.below(description.len() as u64) as usize;
             match prng.below(3) {
-                0 => described[at] = prng.roll() as u8,
-                1 => described[at] = 0xff,
-                _ => described.truncate(at.max(1)),
+                0 => description[at] = prng.roll() as u8,
+                1 => description[at] = 0xff,
+                _ => description.truncate(at.max(1)),
             }
         }
         let mut mutant = file[..12].to_vec();
-        mutant.extend((described.len() as u32).to_le_bytes());
+        mutant.extend((description.len() as u32).to_le_bytes());
         let crc = crc32c::crc32c(&mutant);
         mutant.extend(crc.to_le_bytes());
-        mutant.extend(&described);
-        mutant.extend(crc32c::crc32c_append(crc, &described).to_le_bytes());
+        mutant.extend(&description);
+        mutant.extend(crc32c::crc32c_append(crc, &description).to_le_bytes());
         match read(&mutant) {
             Ok(_) | Err(BackupError::Damaged { from: 20, .. } | BackupError::CutOff { .. }) => {}
             Err(other) => panic!("{other}: {mutant:?}"),

@@ -7,16 +7,16 @@ use crate::driver::Driver;
 
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
     /// Returns `admin_request` with its addresses validated and normalized by the transport.
-    pub(crate) fn checked(&self, admin_request: AdminRequest) -> Result<AdminRequest, Error> {
+    pub(crate) fn check_addresses(&self, admin_request: AdminRequest) -> Result<AdminRequest, Error> {
         let checked = check(admin_request, self.replica.engine().membership(), &self.transport);
         checked.map_err(|error| Error::Refused { reason: error.to_string() })
     }
 }
 
-/// Validates and normalizes the new addresses in `admin_request`. `now` is the current membership.
+/// Validates and normalizes the new addresses in `admin_request`. `current` is the current membership.
 fn check(
     admin_request: AdminRequest,
-    now: &Membership,
+    current: &Membership,
     transport: &impl Transport,
 ) -> Result<AdminRequest, TransportError> {
     Ok(match admin_request {
@@ -31,12 +31,12 @@ fn check(
             let new: Vec<_> = membership
                 .members()
                 .filter_map(|node| Some((node, membership.address(node)?.to_owned())))
-                .filter(|(node, address)| now.address(*node) != Some(address))
+                .filter(|(node, address)| current.address(*node) != Some(address))
                 .collect();
             for (node, address) in new {
                 let address = transport.check_address(&address)?;
-                let described = membership.with_address(node, &address);
-                membership = described.map_err(|error| TransportError(error.to_string()))?;
+                let updated = membership.with_address(node, &address);
+                membership = updated.map_err(|error| TransportError(error.to_string()))?;
             }
             AdminRequest::Replace { membership }
         }

@@ -39,7 +39,7 @@ impl Batcher {
     }
 
     /// Returns whether the `queued` requests wait for another pass of the runtime.
-    pub(super) fn waits(&mut self, queued: impl FnOnce() -> usize, now: impl FnOnce() -> Time) -> bool {
+    pub(super) fn should_wait(&mut self, queued: impl FnOnce() -> usize, now: impl FnOnce() -> Time) -> bool {
         let wait = self.wait.take();
         if !(self.follows_write && (self.is_log_async || wait.is_some())) {
             return false;
@@ -69,7 +69,7 @@ mod tests {
         let (mut requests, mut now) = (0, Time::ZERO);
         for added in added {
             (requests, now) = (requests + added, now + pass);
-            if !batcher.waits(|| requests, || now) {
+            if !batcher.should_wait(|| requests, || now) {
                 return requests;
             }
         }

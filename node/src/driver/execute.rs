@@ -28,7 +28,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             return true;
         }
         if self.replica.is_writing() {
-            self.inputs.expect_log();
+            self.inputs.force_log_poll();
             self.inputs.poll_log(&mut self.log);
         }
         if self.inputs.durable.is_some() {

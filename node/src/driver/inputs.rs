@@ -60,13 +60,13 @@ impl<S: StateMachine> RequestReceiver<S> {
 
     /// Closes the channel and the budget. Returns the requests that were queued.
     fn close(&mut self) -> Vec<Request<S>> {
-        let mut late: Vec<_> = self.budget.close().collect();
+        let mut unreceived: Vec<_> = self.budget.close().collect();
         self.from_handles.close();
         while let Ok(request) = self.from_handles.try_recv() {
             self.budget.release(request.bytes());
-            late.push(request);
+            unreceived.push(request);
         }
-        late
+        unreceived
     }
 }
 
@@ -105,10 +105,10 @@ impl<S: StateMachine> Inputs<S> {
     }
 
     /// Makes all sources wake `task`.
-    pub(crate) fn wakes(&mut self, task: &Waker) {
+    pub(crate) fn set_waker(&mut self, task: &Waker) {
         let Sources { handles, transport, worker, loading, chunks, log } = &mut self.readiness;
         for source in [handles, transport, worker, loading, chunks, log] {
-            source.wakes(task);
+            source.set_waker(task);
         }
     }
 
@@ -121,18 +121,18 @@ impl<S: StateMachine> Inputs<S> {
 
     pub(crate) fn load(&mut self, loading: Loading) {
         self.loading.get_or_insert_default().push(loading);
-        self.readiness.loading.expect();
+        self.readiness.loading.force_poll();
     }
 
     /// Sets the report channel of a newly spawned snapshot I/O task.
     pub(crate) fn set_chunk_reports(&mut self, reports: UnboundedReceiver<ChunkReport>) {
         self.from_chunks = Some(reports);
-        self.readiness.chunks.expect();
+        self.readiness.chunks.force_poll();
     }
 
     /// Forces a poll of the log even without a wake-up. Call it after a submission, and while the log waits for free space.
-    pub(crate) const fn expect_log(&mut self) {
-        self.readiness.log.expect();
+    pub(crate) const fn force_log_poll(&mut self) {
+        self.readiness.log.force_poll();
     }
 
     /// Polls the log, if it may be ready.
@@ -204,10 +204,10 @@ impl<S: StateMachine> Inputs<S> {
 
     /// Closes the request channel. Returns the requests that the replica has not received.
     pub(crate) fn close(&mut self) -> Vec<Request<S>> {
-        let mut late = mem::take(&mut self.requests);
-        late.iter().for_each(|request| self.receiver.budget.release(request.bytes()));
-        late.extend(self.receiver.close());
-        late
+        let mut unreceived = mem::take(&mut self.requests);
+        unreceived.iter().for_each(|request| self.receiver.budget.release(request.bytes()));
+        unreceived.extend(self.receiver.close());
+        unreceived
     }
 }
 

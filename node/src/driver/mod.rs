@@ -61,8 +61,10 @@ pub(crate) struct Driver<S: StateMachine, E: Engine, L: LogStorage, T> {
     pub(crate) ticket: u64,
     pub(crate) stopping: Option<Stopping>,
     batcher: Batcher,
-    /// The cached wall-clock reading, and its expiry on the monotonic clock.
-    wall: (LogTime, Time),
+    /// The cached wall-clock reading.
+    wall: LogTime,
+    /// The monotonic time at which `wall` is read again.
+    wall_expires_at: Time,
     /// The waker that the event sources are registered with.
     task: Waker,
     /// Set for a group of a host.
@@ -127,7 +129,8 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             ticket: 0,
             stopping: None,
             batcher,
-            wall: (LogTime::ZERO, Time::ZERO),
+            wall: LogTime::ZERO,
+            wall_expires_at: Time::ZERO,
             task: Waker::noop().clone(),
             hosted,
         }
@@ -161,12 +164,12 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     fn register(&mut self, task: &Waker) {
         if !self.task.will_wake(task) {
             self.task.clone_from(task);
-            self.inputs.wakes(task);
-            self.timer.wakes(task);
+            self.inputs.set_waker(task);
+            self.timer.set_waker(task);
         }
         // A log without a thread of its own checks for free space when it is polled.
         if self.log.room() != DiskSpace::Ample {
-            self.inputs.expect_log();
+            self.inputs.force_log_poll();
         }
     }
 
@@ -218,8 +221,8 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
 
     /// Sets the timer to the earliest deadline. Returns whether the timer has expired.
     fn set_timer(&mut self) -> bool {
-        let of_host = self.hosted.as_ref().map_or(Time::MAX, HostedGroup::deadline);
-        self.timer.poll(self.replica.deadline().min(self.publisher.due()).min(of_host))
+        let host_deadline = self.hosted.as_ref().map_or(Time::MAX, HostedGroup::deadline);
+        self.timer.poll(self.replica.deadline().min(self.publisher.due()).min(host_deadline))
     }
 
     /// Ends a poll in which no work is left.
@@ -235,10 +238,10 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     /// Returns the monotonic time and the cached wall-clock time.
     fn read_clocks(&mut self) -> (Time, LogTime) {
         let now = self.clock.now();
-        if now >= self.wall.1 {
-            self.wall = (self.clock.wall(), now + WALL_READ_EVERY);
+        if now >= self.wall_expires_at {
+            (self.wall, self.wall_expires_at) = (self.clock.wall(), now + WALL_READ_EVERY);
         }
-        (now, self.wall.0)
+        (now, self.wall)
     }
 
     /// Yields once. Clients that just got a response often propose again at once, and their entry carries the commit index. If no entry

@@ -15,7 +15,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     /// Returns whether this poll receives requests from their channel. If the batcher waits for more, schedules another poll.
     #[inline]
     pub(super) fn takes_requests(&mut self, cx: &mut Context<'_>) -> bool {
-        let waits = self.batcher.waits(|| self.inputs.requests_queued(), || self.clock.now());
+        let waits = self.batcher.should_wait(|| self.inputs.requests_queued(), || self.clock.now());
         if waits {
             // `yield_now` schedules the next poll after the runtime has polled its sockets.
             let _pending = pin!(yield_now()).poll(cx);
@@ -52,7 +52,8 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
                     self.metrics.read();
                     self.replica.read_at(now, level, ReadTicket { read, permit: issuer.permit(bytes) });
                 }
-                Request::Administer { admin_request, response } => match self.checked(*admin_request) {
+                Request::Administer { admin_request, response } => match self.check_addresses(*admin_request)
+                {
                     Ok(admin_request) => {
                         self.ticket += 1;
                         self.admin_requests.insert(self.ticket, response);

@@ -124,11 +124,11 @@ impl SnapshotIo {
         let ChunkRead { to, index, offset } = read;
         if self.sending.get(&to).is_none_or(|reader| Some(reader.mark().index) != index) {
             let newest = self.snapshots.latest().await.map_err(|error| error.to_string())?;
-            self.sending.insert(to, newest.ok_or("there is none")?);
+            self.sending.insert(to, newest.ok_or("there is no snapshot")?);
         }
-        let reader = self.sending.get(&to).ok_or("there is none")?;
+        let reader = self.sending.get(&to).ok_or("there is no snapshot")?;
         if index.is_some_and(|index| index != reader.mark().index) {
-            return Err("a newer one has taken its place".to_owned());
+            return Err("a newer snapshot has replaced it".to_owned());
         }
         let total = reader.len();
         let mark = reader.mark().clone();

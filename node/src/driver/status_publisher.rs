@@ -150,7 +150,7 @@ impl StatusPublisher {
 
     /// Publishes the final status of a node that stops.
     pub(crate) fn publish_end<E: Engine, P, R>(&self, replica: &Replica<E, P, R>, cause: &str) {
-        self.channel.set(ended(status_of(replica, Vec::new()), cause));
+        self.channel.set(stopped_status(status_of(replica, Vec::new()), cause));
         log_end(replica.identity().node, cause);
     }
 
@@ -166,14 +166,14 @@ impl StatusChannel {
     }
 
     fn end(&self, cause: &str) {
-        let ends = self.status.send_if_modified(|status| {
-            let ends = status.stopped.is_none();
-            if ends {
-                *status = ended(status.clone(), cause);
+        let is_first_stop = self.status.send_if_modified(|status| {
+            let is_first_stop = status.stopped.is_none();
+            if is_first_stop {
+                *status = stopped_status(status.clone(), cause);
             }
-            ends
+            is_first_stop
         });
-        if ends {
+        if is_first_stop {
             let node = self.status.borrow().node;
             log_end(node, cause);
         }
@@ -188,7 +188,7 @@ impl Drop for StatusChannel {
 }
 
 /// Returns the status of a stopped node, which does not lead and has no connections.
-fn ended(status: Status, cause: &str) -> Status {
+fn stopped_status(status: Status, cause: &str) -> Status {
     let role = if status.role == Role::Peer { Role::Peer } else { Role::Follower };
     let role = if status.role == Role::Learner { Role::Learner } else { role };
     let leader = status.leader.filter(|leader| *leader != status.node);
@@ -252,7 +252,7 @@ fn log_role<E: Engine, P, R>(replica: &Replica<E, P, R>, now: Time, published: O
         let cause = replica.why_leadership_ended(now, led);
         log!(node, generation = %led, role, commit, "lost leadership: {cause}");
     }
-    let what = match (engine_status.role, engine_status.leader) {
+    let message = match (engine_status.role, engine_status.leader) {
         (Role::Leader, _) => "became leader".to_owned(),
         (Role::Peer, _) => "became a member; this engine has no leader".to_owned(),
         (Role::Candidate, _) => "started an election".to_owned(),
@@ -260,5 +260,5 @@ fn log_role<E: Engine, P, R>(replica: &Replica<E, P, R>, now: Time, published: O
         (_, None) if led.is_some() => return,
         (_, None) => "no leader".to_owned(),
     };
-    log!(node, %generation, role, commit, starts, "{what}");
+    log!(node, %generation, role, commit, starts, "{message}");
 }

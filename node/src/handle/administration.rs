@@ -22,7 +22,7 @@ impl<S: StateMachine, D> Node<S, D> {
     /// As for [`read`](Self::read).
     pub async fn members(&self) -> Result<Membership, Error> {
         self.read(|_| ()).await?;
-        self.shared().ask(Request::Members).await
+        self.shared().call(Request::Members).await
     }
 
     /// Adds a learner, which receives the log but does not vote. `address` is the learner's address, if the transport needs addresses.
@@ -76,9 +76,10 @@ impl<S: StateMachine, D> Node<S, D> {
         if !members.contains(node) {
             return self.remove(node).await; // `remove` returns the error
         }
-        let others = |of: &[NodeId]| of.iter().copied().filter(|other| *other != node).collect::<Vec<_>>();
-        let left = Membership::new(others(members.voters()), [], others(members.learners()));
-        self.force_membership(left.map_err(refused)?).await
+        let others =
+            |nodes: &[NodeId]| nodes.iter().copied().filter(|other| *other != node).collect::<Vec<_>>();
+        let remaining = Membership::new(others(members.voters()), [], others(members.learners()));
+        self.force_membership(remaining.map_err(refused)?).await
     }
 
     /// Changes the membership like [`change_membership`](Self::change_membership), even if no majority of the new voters responds. See
@@ -139,7 +140,7 @@ impl<S: StateMachine, D> Node<S, D> {
     /// [`Error::Refused`] with the error of the storage or the state machine, or if this node has applied nothing yet. [`Error::Stopped`]
     /// if the node stops first.
     pub async fn take_snapshot(&self) -> Result<Index, Error> {
-        self.shared().ask(Request::Snapshot).await?
+        self.shared().call(Request::Snapshot).await?
     }
 
     /// Sends an admin request to the driver, and waits for its outcome.
@@ -171,9 +172,9 @@ mod tests {
     use crate::handle::shared::{NodeShared, RequestSender};
 
     /// Returns the error of a call whose request the node drops after a panic, before it publishes the cause.
-    fn end_of<A, F: Future<Output = Result<A, Error>>>(ask: impl FnOnce(Node<Idle>) -> F) -> Error {
+    fn error_of<A, F: Future<Output = Result<A, Error>>>(ask: impl FnOnce(Node<Idle>) -> F) -> Error {
         let config = NodeConfig::default();
-        let (budget, requests, mut asked) = Budget::channel(config.request_bytes_max, None);
+        let (budget, requests, mut receiver) = Budget::channel(config.request_bytes_max, None);
         let (publisher, status) = StatusPublisher::new(follower(), Upgrade::default());
         let snapshots = Weak::<NoSnapshots>::new();
         let shared = NodeShared::new(
@@ -188,20 +189,20 @@ mod tests {
         let mut response = pin!(ask(Node::new(shared)));
         loop {
             assert!(response.as_mut().now_or_never().is_none(), "the node has not ended yet");
-            match asked.try_recv().ok() {
+            match receiver.try_recv().ok() {
                 Some(Request::Read { read, .. }) => read(Ok(&Idle)),
                 Some(request) => drop(request),
                 None => break,
             }
         }
         publisher.end("the disk panicked");
-        response.now_or_never().expect("the node has ended").err().expect("no node answered")
+        response.now_or_never().expect("the node has ended").err().expect("the request fails")
     }
 
     #[test]
     fn request_to_stopping_node_fails_with_cause() {
         let ended = Error::Stopped { cause: "the disk panicked".into() };
-        assert_eq!(end_of(async |node| node.members().await), ended);
-        assert_eq!(end_of(async |node| node.take_snapshot().await), ended);
+        assert_eq!(error_of(async |node| node.members().await), ended);
+        assert_eq!(error_of(async |node| node.take_snapshot().await), ended);
     }
 }

@@ -62,19 +62,19 @@ impl<S: StateMachine, D> Node<S, D> {
         };
         let mut info = self.describe(&*snapshot).await?;
         let mut done = 0;
-        let unwritten = |done| {
+        let write_error = |done| {
             move |error: io::Error| {
                 refused(format!("the backup cannot be written after {done} bytes of the state: {error}"))
             }
         };
         let writer = BackupWriter::begin(to, &info, &S::Command::form()).await;
-        let mut writer = writer.map_err(unwritten(done))?;
+        let mut writer = writer.map_err(write_error(done))?;
         while done < snapshot.len() {
             let chunk = read_chunk(&*snapshot, done).await?;
-            writer.append(&chunk).await.map_err(unwritten(done))?;
+            writer.append(&chunk).await.map_err(write_error(done))?;
             done += chunk.len() as u64;
         }
-        info.checksum = writer.finish().await.map_err(unwritten(done))?;
+        info.checksum = writer.finish().await.map_err(write_error(done))?;
         Ok(info)
     }
 

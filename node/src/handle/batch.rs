@@ -92,21 +92,21 @@ fn push(
         return Commands::push_payload(body, command);
     }
     // Take the buffer out, because the user's encoder may itself propose a batch.
-    let mut first = FIRST.take();
+    let mut first = FIRST_COMMAND.take();
     let pushed = Commands::push_payload(&mut first, command);
     body.reserve(first.len().saturating_mul(expected).min(bytes_max).max(first.len()));
     body.extend_from_slice(&first);
     if first.capacity() <= FIRST_BYTES_MAX {
         first.clear();
-        FIRST.set(first);
+        FIRST_COMMAND.set(first);
     }
     pushed
 }
 
-/// Freezes `body`, and copies it if it has much spare capacity. The bytes stay in the cache, and no budget counts spare capacity.
+/// Freezes `body`, and copies it if it has much unused capacity. The bytes stay in the cache, and no budget counts unused capacity.
 fn trimmed(body: BytesMut) -> Bytes {
-    let spare = body.capacity() - body.len();
-    if spare > body.len() / 4 { Bytes::copy_from_slice(&body) } else { body.freeze() }
+    let unused = body.capacity() - body.len();
+    if unused > body.len() / 4 { Bytes::copy_from_slice(&body) } else { body.freeze() }
 }
 
 /// Maximum capacity in bytes of the thread-local buffer that is kept for reuse.
@@ -114,7 +114,7 @@ const FIRST_BYTES_MAX: usize = 32 << 10;
 
 thread_local! {
     /// Scratch buffer for the first command of a batch, whose size determines the batch's capacity.
-    static FIRST: Cell<BytesMut> = Cell::new(BytesMut::new());
+    static FIRST_COMMAND: Cell<BytesMut> = Cell::new(BytesMut::new());
 }
 
 #[cfg(test)]

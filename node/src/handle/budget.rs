@@ -25,7 +25,7 @@ pub(crate) struct Budget<T> {
     /// The channel to the node. A waiting client has a handle, which keeps it open.
     requests: WeakUnboundedSender<T>,
     /// The budget of the node's host, which every request also acquires.
-    of_host: Option<Arc<HostBudget>>,
+    host: Option<Arc<HostBudget>>,
     /// This budget, for the host's wait queue.
     me: Weak<Self>,
     /// Whether this budget is in the host's wait queue.
@@ -44,7 +44,7 @@ impl<T: Send + 'static> Budget<T> {
     /// Returns a budget of `bytes_max` bytes, and both ends of the channel to the node.
     pub(crate) fn channel(
         bytes_max: usize,
-        of_host: Option<Arc<HostBudget>>,
+        host: Option<Arc<HostBudget>>,
     ) -> (Arc<Self>, UnboundedSender<T>, UnboundedReceiver<T>) {
         let (requests, receiver) = unbounded_channel();
         let budget = Arc::new_cyclic(|me| Self {
@@ -53,7 +53,7 @@ impl<T: Send + 'static> Budget<T> {
             queue: Mutex::new(WaitQueue { waiting: BTreeMap::new(), last_number: 0, is_closed: false }),
             queued: AtomicUsize::new(0),
             requests: requests.downgrade(),
-            of_host,
+            host,
             me: me.clone(),
             waits_for_host: AtomicBool::new(false),
         });
@@ -68,8 +68,8 @@ impl<T: Send + 'static> Budget<T> {
     /// Acquires `bytes` until they are [released](Self::release). Fails if capacity is lacking or another request waits.
     pub(crate) fn try_take(&self, bytes: usize) -> bool {
         let is_taken = self.queued.load(SeqCst) == 0 && self.take(bytes);
-        let Some(of_host) = self.of_host.as_ref().filter(|_| is_taken) else { return is_taken };
-        let is_taken = !of_host.is_contended() && of_host.take(bytes);
+        let Some(host) = self.host.as_ref().filter(|_| is_taken) else { return is_taken };
+        let is_taken = !host.is_contended() && host.take(bytes);
         if !is_taken {
             self.release_own(bytes);
         }
@@ -79,7 +79,7 @@ impl<T: Send + 'static> Budget<T> {
     /// Acquires `bytes` for the first waiting request. Uses the bytes that the host has `granted` first. If the host lacks capacity, joins
     /// the host's wait queue.
     fn take_for_first(&self, bytes: usize, granted: &mut usize) -> bool {
-        let Some(of_host) = &self.of_host else { return self.take(bytes) };
+        let Some(host) = &self.host else { return self.take(bytes) };
         if self.waits_for_host.load(SeqCst) || !self.take(bytes) {
             return false;
         }
@@ -87,7 +87,7 @@ impl<T: Send + 'static> Budget<T> {
             *granted = left;
             return true;
         }
-        if of_host.take_or_queue(bytes, self.me.clone(), &self.waits_for_host) {
+        if host.take_or_queue(bytes, self.me.clone(), &self.waits_for_host) {
             return true;
         }
         self.taken.fetch_sub(bytes, SeqCst);
@@ -116,8 +116,8 @@ impl<T: Send + 'static> Budget<T> {
 
     /// Releases the `bytes` of completed requests.
     pub(crate) fn release(&self, bytes: usize) {
-        if let Some(of_host) = &self.of_host {
-            of_host.release(bytes);
+        if let Some(host) = &self.host {
+            host.release(bytes);
         }
         self.release_own(bytes);
     }
@@ -175,10 +175,10 @@ pub(crate) struct WaitToken<T: Send + 'static> {
 impl<T: Send + 'static> Drop for WaitToken<T> {
     fn drop(&mut self) {
         let mut queue = self.budget.lock();
-        if let Some(taken_back) = queue.waiting.remove(&self.number) {
+        if let Some(cancelled) = queue.waiting.remove(&self.number) {
             // The requests behind the cancelled request may fit now.
             self.budget.serve(queue, 0);
-            drop(taken_back);
+            drop(cancelled);
         }
     }
 }
@@ -207,9 +207,9 @@ mod tests {
 
     #[test]
     fn group_waiting_for_host_is_not_overtaken() {
-        let of_host = Arc::new(HostBudget::new(10));
+        let host = Arc::new(HostBudget::new(10));
         let [(large, _a, mut of_large), (small, _b, mut of_small)] =
-            [(); 2].map(|()| Budget::channel(10, Some(of_host.clone())));
+            [(); 2].map(|()| Budget::channel(10, Some(host.clone())));
         assert!(small.try_take(6));
         let _tokens = (large.wait(9, "large").unwrap(), small.wait(2, "small").unwrap());
         small.release(3);

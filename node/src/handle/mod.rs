@@ -157,13 +157,13 @@ impl<S: StateMachine, D> Node<S, D> {
         self.submit(checked, request, identity)
     }
 
-    /// Sends a proposal to the node, at once if the budget allows it. `request` builds the request from the command and its cost. `pick`
-    /// maps the index and the response to the caller's result.
+    /// Sends a proposal to the node, at once if the budget allows it. `request` builds the request from the command and its cost.
+    /// `map_result` maps the index and the response to the caller's result.
     pub(crate) fn submit<A, R, B, T>(
         &self,
         command: Result<Encoded, Error>,
         request: R,
-        pick: T,
+        map_result: T,
     ) -> impl Future<Output = Result<B, Error>> + Send + use<S, D, A, R, B, T>
     where
         A: Send + 'static,
@@ -171,21 +171,21 @@ impl<S: StateMachine, D> Node<S, D> {
         B: Send + 'static,
         T: FnOnce((Index, A)) -> B + Send + 'static,
     {
-        let responded = |response: Result<WriteResult<A>, RecvError>| {
-            response.unwrap_or(Err(Error::OutcomeUnknown { reason: NODE_STOPPED })).map(pick)
+        let to_result = |response: Result<WriteResult<A>, RecvError>| {
+            response.unwrap_or(Err(Error::OutcomeUnknown { reason: NODE_STOPPED })).map(map_result)
         };
         if let Ok(Encoded { bytes, version }) = &command
             && !self.shared.is_agreed(*version)
         {
             let (shared, bytes, version) = (self.shared.clone(), bytes.clone(), *version);
-            let late = async move {
+            let slow_path = async move {
                 shared.wait_until_agreed(version).await?;
                 let cost = shared.cost_of(bytes.len());
                 let (request, response) = request(bytes, cost);
                 let _token = shared.submit_or_wait(cost, request)?;
-                responded(response.await)
+                to_result(response.await)
             };
-            return late.boxed().right_future();
+            return slow_path.boxed().right_future();
         }
         // Every client moves this future, so keep it small by boxing the rare cases.
         let submitted = command.and_then(|command| {
@@ -193,16 +193,16 @@ impl<S: StateMachine, D> Node<S, D> {
             let (request, response) = request(command.bytes, bytes);
             Ok((self.shared.submit_or_wait(bytes, request)?, response))
         });
-        let late = match submitted {
-            Ok((None, response)) => return response.map(responded).left_future(),
+        let slow_path = match submitted {
+            Ok((None, response)) => return response.map(to_result).left_future(),
             Ok((Some(token), response)) => {
                 // A client that waits for the budget holds a handle, so that the node does not stop meanwhile.
                 let waiting = (token, self.shared.clone());
-                response.inspect(move |_| drop(waiting)).map(responded).boxed()
+                response.inspect(move |_| drop(waiting)).map(to_result).boxed()
             }
             Err(refused) => ready(Err(refused)).boxed(),
         };
-        late.right_future()
+        slow_path.right_future()
     }
 
     /// Proposes a command like [`propose`](Self::propose), but fails with [`Error::Busy`] instead of waiting for the request budget.
@@ -226,8 +226,8 @@ impl<S: StateMachine, D> Node<S, D> {
             Ok(response)
         });
         async move {
-            let responded = submitted?.await.unwrap_or(Err(Error::OutcomeUnknown { reason: NODE_STOPPED }));
-            responded.map(|(_, response)| response)
+            let result = submitted?.await.unwrap_or(Err(Error::OutcomeUnknown { reason: NODE_STOPPED }));
+            result.map(|(_, response)| response)
         }
     }
 
@@ -286,7 +286,7 @@ impl<S: StateMachine, D> Node<S, D> {
             let _token = submitted?;
             match receiver.await {
                 Ok(response) => response,
-                Err(_) => Err(shared.ended().await),
+                Err(_) => Err(shared.wait_until_stopped().await),
             }
         }
     }
@@ -317,7 +317,7 @@ impl<S: StateMachine, D> Node<S, D> {
     /// [`Error::Stopped`] with the cause if the node stops first, for example because its disk fails. The process should then exit, so that
     /// its supervisor restarts it.
     pub async fn run_until(&self, stop: impl Future) -> Result<(), Error> {
-        match select(pin!(stop), pin!(self.shared.ended())).await {
+        match select(pin!(stop), pin!(self.shared.wait_until_stopped())).await {
             Either::Left(_) => {
                 self.shutdown().await;
                 Ok(())

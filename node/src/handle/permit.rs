@@ -48,7 +48,7 @@ impl Drop for Permit {
 
 impl fmt::Debug for Permit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Share({} bytes)", self.bytes)
+        write!(f, "Permit({} bytes)", self.bytes)
     }
 }
 

@@ -118,17 +118,17 @@ impl<S: StateMachine> NodeShared<S> {
     }
 
     /// Sends a request that takes no budget, and waits for its response.
-    pub(crate) async fn ask<A>(&self, request: fn(oneshot::Sender<A>) -> Request<S>) -> Result<A, Error> {
+    pub(crate) async fn call<A>(&self, request: fn(oneshot::Sender<A>) -> Request<S>) -> Result<A, Error> {
         let (sender, receiver) = oneshot::channel();
         self.send(request(sender))?;
         match receiver.await {
             Ok(response) => Ok(response),
-            Err(_) => Err(self.ended().await),
+            Err(_) => Err(self.wait_until_stopped().await),
         }
     }
 
     /// Waits until the node has published its stop cause, and returns the error. Use it after the node has dropped a request.
-    pub(crate) async fn ended(&self) -> Error {
+    pub(crate) async fn wait_until_stopped(&self) -> Error {
         let mut status = self.status.watch();
         let _ = status.wait_for(|status| status.stopped.is_some()).await;
         self.stopped()

@@ -40,11 +40,11 @@ impl SessionWaiter {
     ) -> (Self, oneshot::Receiver<WriteResult<T>>) {
         let (sender, receiver) = oneshot::channel();
         let send = move |written: WriteResult<SessionAnswer>| {
-            let kept = written.and_then(|(index, response)| {
+            let result = written.and_then(|(index, response)| {
                 caught(|| (index, keep(response))).or(Err(Error::OutcomeUnknown { reason: KEEP_PANICKED }))
             });
             // If the client has stopped waiting, the result is dropped here, which may panic too.
-            let _ = caught(|| drop(sender.send(kept)));
+            let _ = caught(|| drop(sender.send(result)));
         };
         (Self(Box::new(send)), receiver)
     }
@@ -80,7 +80,7 @@ impl<A> ProposalTicket<A> {
             (Waiter::Session(waiter), Reply::Session(response)) => {
                 waiter.send(response.map(|response| (index, response)));
             }
-            (waiter, _) => debug_assert!(false, "{} got another's reply", waiter.kind()),
+            (waiter, _) => debug_assert!(false, "{} got a reply of another kind", waiter.kind()),
         }
         None
     }

@@ -142,7 +142,7 @@ fn take_bytes(from: &mut Bytes, len: usize) -> Result<Bytes, MessageError> {
     match len {
         0 => Ok(Bytes::new()),
         _ if len <= from.len() => Ok(from.split_to(len)),
-        _ => Err(MessageError("it is cut short")),
+        _ => Err(MessageError("an item of its bundle is cut short")),
     }
 }
 

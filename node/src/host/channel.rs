@@ -37,7 +37,7 @@ impl Transport for HostChannel {
     }
 
     fn send(&mut self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
-        let transport = &mut self.0.0;
+        let transport = &mut self.0.transport;
         if to == transport.shared.settings.node {
             return Err(SendError::UnknownPeer);
         }
@@ -45,24 +45,24 @@ impl Transport for HostChannel {
     }
 
     fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
-        self.0.0.poll_arrival(cx)
+        self.0.transport.poll_arrival(cx)
     }
 
     fn frame_bytes_max(&self) -> usize {
-        self.0.0.frame_bytes_max()
+        self.0.transport.frame_bytes_max()
     }
 
     fn check_address(&self, address: &str) -> Result<String, TransportError> {
-        self.0.0.check_address(address)
+        self.0.transport.check_address(address)
     }
 
     fn set_address(&self, node: NodeId, address: &str) {
-        self.0.0.set_address(node, address);
+        self.0.transport.set_address(node, address);
     }
 }
 
 impl fmt::Debug for HostChannel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "HostChannel({})", self.0.0.group)
+        write!(f, "HostChannel({})", self.0.transport.group)
     }
 }

@@ -10,7 +10,7 @@ use crate::host::group_transport::GroupRegistration;
 use crate::lock::lock;
 
 /// Number of distinct values of each kind that stay interned. A further value replaces the most recent value.
-const SHARED_MAX: usize = 64;
+const INTERNED_MAX: usize = 64;
 
 /// The resources that a host passes to the builder of a group's node.
 pub(crate) struct GroupSetup {
@@ -21,9 +21,10 @@ pub(crate) struct GroupSetup {
 }
 
 impl GroupSetup {
-    /// See [`RecoveredGroups::is_substitute`](consensus_api::RecoveredGroups::is_substitute).
+    /// Returns whether the host's storage replaces a damaged storage. See
+    /// [`RecoveredGroups::is_substitute`](consensus_api::RecoveredGroups::is_substitute).
     pub(crate) fn is_substitute(&self) -> bool {
-        self.registration.0.shared.settings.is_substitute
+        self.registration.transport.shared.settings.is_substitute
     }
 }
 
@@ -48,7 +49,7 @@ impl Interned {
     /// Returns the shared schema of the command type `C`.
     pub(crate) fn schema<C: Payload + 'static>(&self) -> Arc<PayloadSchema> {
         let (mut known, id) = (lock(&self.schemas), TypeId::of::<C>());
-        let found = known.iter().find(|(known, _)| *known == id).map(|(_, form)| form.clone());
+        let found = known.iter().find(|(known, _)| *known == id).map(|(_, schema)| schema.clone());
         found.unwrap_or_else(|| {
             let new = Arc::new(C::form());
             known.push((id, new.clone()));
@@ -61,7 +62,7 @@ impl Interned {
 fn intern<T: Clone + PartialEq>(known: &Mutex<Vec<T>>, new: T) -> T {
     let mut known = lock(known);
     known.iter().find(|known| **known == new).cloned().unwrap_or_else(|| {
-        known.truncate(SHARED_MAX);
+        known.truncate(INTERNED_MAX);
         known.push(new.clone());
         new
     })

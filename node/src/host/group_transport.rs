@@ -27,7 +27,9 @@ pub(crate) struct GroupTransport {
 
 /// The reservation of a group ID on a host. While it exists, the group's frames go to its mailbox, and no other replica of the group can
 /// start.
-pub(crate) struct GroupRegistration(pub(crate) GroupTransport);
+pub(crate) struct GroupRegistration {
+    pub(crate) transport: GroupTransport,
+}
 
 impl GroupRegistration {
     /// Registers `mailbox` for `group`. The error message continues a sentence that begins with the group.
@@ -38,25 +40,22 @@ impl GroupRegistration {
         }
         if mailboxes.len() >= GROUPS_MAX {
             return Err(format!(
-                "would be one more than the {GROUPS_MAX} groups that a host can have; start it on another"
+                "would be one more than the {GROUPS_MAX} groups that a host can have; start it on another host"
             ));
         }
-        let Entry::Vacant(place) = mailboxes.entry(group) else {
+        let Entry::Vacant(vacant) = mailboxes.entry(group) else {
             return Err(
                 "is in use on this host; await its `shutdown` first, or choose another number".to_owned()
             );
         };
-        Ok(Self(GroupTransport {
-            shared: shared.clone(),
-            mailbox: place.insert(Arc::new(mailbox)).clone(),
-            group,
-        }))
+        let mailbox = vacant.insert(Arc::new(mailbox)).clone();
+        Ok(Self { transport: GroupTransport { shared: shared.clone(), mailbox, group } })
     }
 }
 
 impl Drop for GroupRegistration {
     fn drop(&mut self) {
-        let GroupTransport { shared, mailbox, group } = &self.0;
+        let GroupTransport { shared, mailbox, group } = &self.transport;
         lock(&shared.mailboxes).remove(group);
         shared.counts.queued_bytes.fetch_sub(mailbox.clear(), Relaxed);
         shared.departures.notify_waiters();
@@ -87,7 +86,7 @@ impl Transport for GroupTransport {
             return Err(SendError::TooLarge);
         }
         let mut peers = lock(&self.shared.peers);
-        let peer = peers.to(to);
+        let peer = peers.for_sending(to);
         peer.is_used = true;
         peer.outbox.push(self.group, lane, frame)
     }

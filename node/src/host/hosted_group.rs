@@ -38,7 +38,7 @@ pub(crate) struct HostedGroup {
     /// Whether the replica has become quiescent, and the driver has not freed its buffers yet.
     has_quiesced: bool,
     /// Number of awake replicas at the time when this replica's part of the budgets was computed.
-    shared_by: u32,
+    budget_divisor: u32,
     /// Whether this host has published a quiescence record for the group.
     has_published: bool,
     /// Whether the host's counters include this replica as a leader.
@@ -54,14 +54,14 @@ impl HostedGroup {
         registration: GroupRegistration,
         replica: &mut Replica<E, P, R>,
     ) -> Self {
-        let (shared, group) = (&registration.0.shared, registration.0.group);
+        let (shared, group) = (&registration.transport.shared, registration.transport.group);
         let (me, members) = (shared.settings.node, replica.engine().membership());
         // The first candidate rotates with the group ID, so that each host leads about the same number of groups.
         let first = members.voters().get(group.0 as usize % members.voters().len().max(1));
         let is_first_candidate = group != GroupId::ZERO && first == Some(&me);
         if group != GroupId::ZERO {
             let mut peers = lock(&shared.peers);
-            members.members().filter(|member| *member != me).for_each(|member| _ = peers.to(member));
+            members.members().filter(|member| *member != me).for_each(|member| _ = peers.for_sending(member));
             drop(peers);
             replica.campaign_early(shared.clock.now(), false);
             if shared.settings.quiesce_after.is_some()
@@ -72,7 +72,7 @@ impl HostedGroup {
             }
         }
         shared.counts.running.fetch_add(1, Relaxed);
-        registration.0.mailbox.notify(Notices::CHECK);
+        registration.transport.mailbox.notify(Notices::CHECK);
         let (active_at, wake_at) = (shared.clock.now(), Time::MAX);
         Self {
             registration,
@@ -80,7 +80,7 @@ impl HostedGroup {
             leader_position: None,
             wake_at,
             has_quiesced: false,
-            shared_by: 0,
+            budget_divisor: 0,
             has_published: false,
             leads: false,
             is_quiescent: false,
@@ -89,7 +89,7 @@ impl HostedGroup {
     }
 
     fn shared(&self) -> &HostShared {
-        &self.registration.0.shared
+        &self.registration.transport.shared
     }
 
     pub(crate) fn pools(&self) -> &Arc<Pools> {
@@ -109,7 +109,7 @@ impl HostedGroup {
         now: Time,
         has_frames: bool,
     ) -> bool {
-        let notices = self.registration.0.mailbox.take_notices();
+        let notices = self.registration.transport.mailbox.take_notices();
         if notices.has(Notices::CHECK) {
             self.find_record(replica, now);
         }
@@ -127,9 +127,9 @@ impl HostedGroup {
         if has_frames && replica.activity() == Activity::Passive {
             replica.set_activity(Activity::Awake);
         }
-        let HostShared { settings, counts, stopped, .. } = &*self.registration.0.shared;
+        let HostShared { settings, counts, stopped, .. } = &*self.registration.transport.shared;
         let awake = counts.awake();
-        if std::mem::replace(&mut self.shared_by, awake as u32) != awake as u32 {
+        if std::mem::replace(&mut self.budget_divisor, awake as u32) != awake as u32 {
             replica.limit_memory(settings.cache_bytes_max / awake, settings.apply_bytes_max / awake);
         }
         if let Some(failure) =
@@ -149,7 +149,7 @@ impl HostedGroup {
     ) {
         let engine_status = replica.standing();
         if std::mem::replace(&mut self.leads, engine_status.role == Role::Leader) != self.leads {
-            count(&self.shared().counts.leading, self.leads);
+            adjust_counter(&self.shared().counts.leading, self.leads);
         }
         self.is_first_candidate &= engine_status.leader.is_none();
         if self.is_first_candidate
@@ -192,10 +192,10 @@ impl HostedGroup {
     /// Records in the mailbox and in the host's counters that the replica is quiescent in `generation`, or awake for `None`.
     fn set_quiescent(&mut self, generation: Option<Generation>) {
         if self.is_quiescent || generation.is_some() {
-            self.registration.0.mailbox.set_quiescent(generation);
+            self.registration.transport.mailbox.set_quiescent(generation);
         }
         if std::mem::replace(&mut self.is_quiescent, generation.is_some()) != self.is_quiescent {
-            count(&self.shared().counts.quiescent, self.is_quiescent);
+            adjust_counter(&self.shared().counts.quiescent, self.is_quiescent);
             self.has_quiesced = self.is_quiescent;
         }
     }
@@ -224,7 +224,7 @@ impl HostedGroup {
 
     /// Frees the unused capacity of the mailbox.
     pub(crate) fn shrink(&self) {
-        self.registration.0.mailbox.shrink();
+        self.registration.transport.mailbox.shrink();
     }
 
     /// Withdraws the quiescence record and updates the host's counters, once the replica has stopped. Closing the node may take longer.
@@ -232,7 +232,7 @@ impl HostedGroup {
         self.withdraw();
         self.set_quiescent(None);
         if std::mem::take(&mut self.leads) {
-            count(&self.shared().counts.leading, false);
+            adjust_counter(&self.shared().counts.leading, false);
         }
     }
 }
@@ -240,13 +240,13 @@ impl HostedGroup {
 impl Drop for HostedGroup {
     fn drop(&mut self) {
         self.end();
-        count(&self.shared().counts.running, false);
+        adjust_counter(&self.shared().counts.running, false);
     }
 }
 
-/// Increments `counter` if `is_more` is set, and decrements it otherwise.
-fn count(counter: &std::sync::atomic::AtomicUsize, is_more: bool) {
-    if is_more {
+/// Increments `counter` if `increments` is set, and decrements it otherwise.
+fn adjust_counter(counter: &std::sync::atomic::AtomicUsize, increments: bool) {
+    if increments {
         counter.fetch_add(1, Relaxed)
     } else {
         counter.fetch_sub(1, Relaxed)

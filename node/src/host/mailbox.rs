@@ -105,7 +105,7 @@ impl Mailbox {
     pub(crate) fn poll(&self, cx: &mut Context<'_>, all_bytes: &AtomicUsize) -> Poll<TransportEvent> {
         let mut state = lock(&self.state);
         let Some(arrival) = state.arrivals.pop_front() else {
-            state.wakes(cx);
+            state.set_waker(cx);
             return Poll::Pending;
         };
         state.bytes -= cost(&arrival);
@@ -180,7 +180,7 @@ impl Mailbox {
 }
 
 impl MailboxState {
-    fn wakes(&mut self, cx: &Context<'_>) {
+    fn set_waker(&mut self, cx: &Context<'_>) {
         self.is_woken = false;
         self.waker.get_or_insert_with(|| cx.waker().clone()).clone_from(cx.waker());
     }

@@ -37,7 +37,7 @@ struct Bundles {
 
 impl Bundles {
     /// Returns the open bundle. Starts a new bundle first if `bytes` more would exceed `bytes_max`.
-    fn with_capacity(&mut self, bytes: usize, bytes_max: usize) -> &mut BytesMut {
+    fn open_bundle(&mut self, bytes: usize, bytes_max: usize) -> &mut BytesMut {
         if self.open.len() + bytes > bytes_max {
             self.close(Bytes::new());
         }
@@ -78,7 +78,7 @@ impl Outbox {
         if bundles.closed_bytes >= LANE_BYTES_MAX {
             return Err(SendError::Full);
         }
-        let open = bundles.with_capacity(frame.len() + OVERHEAD_BYTES, self.bundle_bytes_max);
+        let open = bundles.open_bundle(frame.len() + OVERHEAD_BYTES, self.bundle_bytes_max);
         if frame.body.len() <= COPIED_BYTES_MAX {
             bundle::put_frame(group, &frame, open);
         } else {
@@ -93,19 +93,19 @@ impl Outbox {
         let bundles = &mut self.lanes[Lane::Control as usize];
         // The limit is large enough for a full resync of all groups.
         if bundles.closed_bytes < 4 * LANE_BYTES_MAX {
-            bundle::put_signal(signal, bundles.with_capacity(SIGNAL_BYTES_MAX, self.bundle_bytes_max));
+            bundle::put_signal(signal, bundles.open_bundle(SIGNAL_BYTES_MAX, self.bundle_bytes_max));
         }
     }
 
     /// Passes the bundles to the transport. Returns whether bundles remain because the transport's queue is full.
     pub(crate) fn flush(&mut self, mut send: impl FnMut(Lane, Frame) -> Result<(), SendError>) -> bool {
-        let mut waits = false;
+        let mut is_blocked = false;
         for (lane, bundles) in LANES.into_iter().zip(&mut self.lanes) {
             bundles.close(Bytes::new());
             while let Some(bundle) = bundles.closed.front() {
                 match send(lane, bundle.clone()) {
                     Err(SendError::Full) => {
-                        waits = true;
+                        is_blocked = true;
                         break;
                     }
                     sent => {
@@ -117,7 +117,7 @@ impl Outbox {
                 bundles.closed.pop_front();
             }
         }
-        waits
+        is_blocked
     }
 }
 

@@ -94,7 +94,7 @@ impl Peers {
     }
 
     /// Returns a peer in order to send to it, and wakes the host's task. Creates the peer if needed, and queues its first host heartbeat.
-    pub(crate) fn to(&mut self, node: NodeId) -> &mut Peer {
+    pub(crate) fn for_sending(&mut self, node: NodeId) -> &mut Peer {
         self.has_outgoing = true;
         self.waker.take().into_iter().for_each(Waker::wake);
         self.by_node.entry(node).or_insert_with(|| {
@@ -108,7 +108,7 @@ impl Peers {
     }
 
     pub(crate) fn signal(&mut self, to: NodeId, signal: &Signal) {
-        self.to(to).outbox.signal(signal);
+        self.for_sending(to).outbox.signal(signal);
     }
 
     pub(crate) fn link(&self, node: NodeId) -> Option<&Link> {

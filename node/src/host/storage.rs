@@ -13,8 +13,8 @@ use consensus_api::{
 /// A group storage of any type.
 pub(crate) type AnyStorage = Box<dyn GroupStorage<Log = AnyLog>>;
 
-/// Adapts a storage or a reader to its type-erased interface.
-pub(crate) struct Erased<T>(pub(crate) T);
+/// Adapts a log reader to its type-erased interface.
+struct ErasedReader<T>(T);
 
 /// The log of a group, of any type.
 pub(crate) struct AnyLog(Box<dyn LogStorage<Reader = AnyReader>>);
@@ -30,7 +30,7 @@ trait Read: Send + Sync {
 }
 
 #[async_trait]
-impl<R: LogReader> Read for Erased<R> {
+impl<R: LogReader> Read for ErasedReader<R> {
     async fn read(&self, range: Range<Index>, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
         self.0.read(range, bytes_max).await
     }
@@ -71,12 +71,12 @@ macro_rules! delegate {
 }
 
 /// A group's log that reports the host's engine as its engine.
-struct OfEngine<L> {
+struct LogWithEngine<L> {
     log: L,
     engine: EngineName,
 }
 
-impl<L: LogStorage> LogStorage for OfEngine<L> {
+impl<L: LogStorage> LogStorage for LogWithEngine<L> {
     delegate!(log);
 
     fn engine(&self) -> Result<Option<String>, StorageError> {
@@ -84,7 +84,7 @@ impl<L: LogStorage> LogStorage for OfEngine<L> {
     }
 
     fn reader(&self) -> AnyReader {
-        AnyReader(Arc::new(Erased(self.log.reader())))
+        AnyReader(Arc::new(ErasedReader(self.log.reader())))
     }
 }
 
@@ -100,26 +100,32 @@ impl LogStorage for AnyLog {
     }
 }
 
-impl<G: GroupStorage> GroupStorage for Erased<(G, EngineName)> {
+/// Adapts a host's storage to `AnyStorage`. Its logs report `engine` as their engine.
+pub(crate) struct ErasedStorage<G> {
+    pub(crate) storage: G,
+    pub(crate) engine: EngineName,
+}
+
+impl<G: GroupStorage> GroupStorage for ErasedStorage<G> {
     type Log = AnyLog;
 
     fn attach(&mut self, identity: &Identity) -> Result<RecoveredGroups, StorageError> {
-        self.0.0.attach(identity)
+        self.storage.attach(identity)
     }
 
     fn groups(&self) -> Vec<GroupId> {
-        self.0.0.groups()
+        self.storage.groups()
     }
 
     fn log(&mut self, group: GroupId) -> Result<AnyLog, StorageError> {
-        Ok(AnyLog(Box::new(OfEngine { log: self.0.0.log(group)?, engine: self.0.1 })))
+        Ok(AnyLog(Box::new(LogWithEngine { log: self.storage.log(group)?, engine: self.engine })))
     }
 
     fn remove(&mut self, group: GroupId) -> LogRemoval {
-        self.0.0.remove(group)
+        self.storage.remove(group)
     }
 
     fn poll_work(&mut self, cx: &mut Context<'_>, overdue: &mut Vec<GroupId>) -> Result<(), StorageError> {
-        self.0.0.poll_work(cx, overdue)
+        self.storage.poll_work(cx, overdue)
     }
 }

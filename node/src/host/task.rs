@@ -86,7 +86,7 @@ impl Task {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let state = self.state.clone();
         let shared = &*state.shared;
-        self.timer.wakes(cx.waker());
+        self.timer.set_waker(cx.waker());
         if state.poll_end(cx).is_ready() {
             // Send the last frames of the groups.
             self.flush(false);
@@ -109,9 +109,9 @@ impl Task {
             self.stop_all();
         }
         // Yield once before flushing, so that groups which were woken together share their bundles and their sync.
-        let (is_blocked, waits) = self.flush(!self.has_waited && shared.counts.awake() > 1);
-        self.has_waited = waits;
-        if !waits {
+        let (is_blocked, is_deferred) = self.flush(!self.has_waited && shared.counts.awake() > 1);
+        self.has_waited = is_deferred;
+        if !is_deferred {
             self.drive_storage(cx);
         }
         self.wake_next_batch(now);
@@ -121,7 +121,7 @@ impl Task {
             Time::MAX
         };
         is_busy |= self.timer.poll(self.heartbeat_at.min(next_step));
-        if is_busy || waits {
+        if is_busy || is_deferred {
             cx.waker().wake_by_ref();
         }
         Poll::Pending
@@ -134,7 +134,7 @@ impl Task {
         }
         let (state, mut arrivals) = (self.state.clone(), std::mem::take(&mut self.arrivals));
         let (mailboxes, bytes) = (lock(&state.shared.mailboxes), &state.shared.counts.queued_bytes);
-        let first = mailboxes.get(&GroupId::ZERO);
+        let group_zero = mailboxes.get(&GroupId::ZERO);
         for arrival in arrivals.drain(..) {
             match &arrival {
                 TransportEvent::Frame { from, frame } if bundle::is_bundle(frame) => {
@@ -142,7 +142,7 @@ impl Task {
                     continue;
                 }
                 TransportEvent::Frame { from, .. } if !self.echoes_heartbeats(*from) => {
-                    first.iter().for_each(|first| first.notify(Notices::WAKE));
+                    group_zero.iter().for_each(|group_zero| group_zero.notify(Notices::WAKE));
                 }
                 TransportEvent::Connected(peer) | TransportEvent::Unreachable(peer) => {
                     self.report_connection(*peer, &arrival, &mailboxes);
@@ -150,7 +150,7 @@ impl Task {
                 TransportEvent::Refused { reason, .. } => state.warn(reason),
                 _ => {}
             }
-            first.into_iter().for_each(|first| first.deliver(arrival.clone(), bytes));
+            group_zero.into_iter().for_each(|group_zero| group_zero.deliver(arrival.clone(), bytes));
         }
         self.arrivals = arrivals;
     }
@@ -170,7 +170,7 @@ impl Task {
         if peers.link(node).is_none() {
             return;
         }
-        let peer = peers.to(node);
+        let peer = peers.for_sending(node);
         peer.outbox.is_unreachable = is_lost;
         if has_host_heartbeats && !is_lost {
             peer.outbox.signal(&peer.link.next_heartbeat());
@@ -217,7 +217,7 @@ impl Task {
     fn handle_signal(&mut self, now: Time, from: NodeId, signal: Signal, mailboxes: &Mailboxes) {
         let mut peers = lock(&self.state.shared.peers);
         if peers.link(from).is_none() {
-            peers.to(from);
+            peers.for_sending(from);
         }
         if let Some(peer) = peers.by_node.get_mut(&from) {
             peer.link.handle_signal(now, signal, &mut self.actions);
@@ -336,8 +336,8 @@ impl Task {
     /// Lets the storage write the submitted batches, and asks the groups that block its compaction to take a snapshot.
     fn drive_storage(&mut self, cx: &mut Context<'_>) {
         let (state, mut overdue) = (self.state.clone(), Vec::new());
-        let worked = lock(&state.storage).as_mut().map(|storage| storage.poll_work(cx, &mut overdue));
-        if let Some(Err(error)) = worked.filter(|_| state.shared.stopped.get().is_none()) {
+        let result = lock(&state.storage).as_mut().map(|storage| storage.poll_work(cx, &mut overdue));
+        if let Some(Err(error)) = result.filter(|_| state.shared.stopped.get().is_none()) {
             state.stop(&format!("the log could not be written: {error}"));
             self.stop_all();
         }

@@ -106,38 +106,39 @@ impl Metrics {
             Label::new("node", identity.node.to_string()),
         ];
         labels.extend(group.map(|group| Label::new("group", group.to_string())));
-        let with = |name: &'static str, value: &'static str| {
+        let labels_with = |name: &'static str, value: &'static str| {
             labels.iter().cloned().chain([Label::new(name, value)]).collect::<Vec<_>>()
         };
-        let count = |name: &'static str| counter!(name, labels.clone());
-        let level = |name: &'static str| gauge!(name, labels.clone());
-        let failed = |kind: &'static str| counter!("quorate_failed_total", with("kind", kind));
-        let by_lane =
-            |name: &'static str| ["control", "data", "bulk"].map(|lane| counter!(name, with("lane", lane)));
+        let new_counter = |name: &'static str| counter!(name, labels.clone());
+        let new_gauge = |name: &'static str| gauge!(name, labels.clone());
+        let failed = |kind: &'static str| counter!("quorate_failed_total", labels_with("kind", kind));
+        let by_lane = |name: &'static str| {
+            ["control", "data", "bulk"].map(|lane| counter!(name, labels_with("lane", lane)))
+        };
         Self {
-            proposals: count("quorate_proposals_total"),
-            proposal_bytes: count("quorate_proposal_bytes_total"),
-            reads: count("quorate_reads_total"),
+            proposals: new_counter("quorate_proposals_total"),
+            proposal_bytes: new_counter("quorate_proposal_bytes_total"),
+            reads: new_counter("quorate_reads_total"),
             refused: failed("refused"),
             unknown: failed("unknown"),
-            writes: count("quorate_writes_total"),
+            writes: new_counter("quorate_writes_total"),
             write_seconds: histogram!(WRITE_SECONDS, labels.clone()),
             frames_sent: by_lane("quorate_frames_sent_total"),
             bytes_sent: by_lane("quorate_bytes_sent_total"),
-            frames_dropped: count("quorate_frames_dropped_total"),
-            frames_received: count("quorate_frames_received_total"),
-            bytes_received: count("quorate_bytes_received_total"),
-            snapshots_taken: count("quorate_snapshots_taken_total"),
-            snapshots_received: count("quorate_snapshots_received_total"),
-            elections: count("quorate_elections_total"),
-            leader_changes: count("quorate_leader_changes_total"),
-            is_leader: level("quorate_is_leader"),
-            term: ["quorate_term", "quorate_round"].map(level),
-            last: level("quorate_last_index"),
-            commit: level("quorate_commit_index"),
-            applied: level("quorate_applied_index"),
-            snapshot: level("quorate_snapshot_index"),
-            cached_bytes: level("quorate_cached_bytes"),
+            frames_dropped: new_counter("quorate_frames_dropped_total"),
+            frames_received: new_counter("quorate_frames_received_total"),
+            bytes_received: new_counter("quorate_bytes_received_total"),
+            snapshots_taken: new_counter("quorate_snapshots_taken_total"),
+            snapshots_received: new_counter("quorate_snapshots_received_total"),
+            elections: new_counter("quorate_elections_total"),
+            leader_changes: new_counter("quorate_leader_changes_total"),
+            is_leader: new_gauge("quorate_is_leader"),
+            term: ["quorate_term", "quorate_round"].map(new_gauge),
+            last: new_gauge("quorate_last_index"),
+            commit: new_gauge("quorate_commit_index"),
+            applied: new_gauge("quorate_applied_index"),
+            snapshot: new_gauge("quorate_snapshot_index"),
+            cached_bytes: new_gauge("quorate_cached_bytes"),
             in_flight: VecDeque::new(),
             last_gauges: None,
             touch_at: Time::ZERO,
@@ -231,9 +232,9 @@ impl Metrics {
 
     /// Sets the gauges, and counts elections and leader changes.
     #[allow(clippy::cast_precision_loss, reason = "gauges are floats; a log never holds 2^52 entries")]
-    pub(crate) fn set_gauges(&mut self, now: &Gauges) {
-        let engine_status = now.engine_status;
-        let before = self.last_gauges.replace(*now).map(|last_gauges| last_gauges.engine_status);
+    pub(crate) fn set_gauges(&mut self, gauges: &Gauges) {
+        let engine_status = gauges.engine_status;
+        let before = self.last_gauges.replace(*gauges).map(|last_gauges| last_gauges.engine_status);
         if engine_status.role == Role::Candidate && before.is_none_or(|before| before.role != Role::Candidate)
         {
             self.elections.increment(1);
@@ -246,9 +247,9 @@ impl Metrics {
         self.term.iter().for_each(|term| term.set(engine_status.generation.round as f64));
         self.last.set(engine_status.last.0 as f64);
         self.commit.set(engine_status.commit.0 as f64);
-        self.applied.set(now.applied.0 as f64);
-        self.snapshot.set(now.snapshot.0 as f64);
-        self.cached_bytes.set(now.cached_bytes as f64);
+        self.applied.set(gauges.applied.0 as f64);
+        self.snapshot.set(gauges.snapshot.0 as f64);
+        self.cached_bytes.set(gauges.cached_bytes as f64);
     }
 }
 

@@ -62,7 +62,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
             None => replica.set_command_form(S::Command::form()),
         }
         let (identity, origin) = (replica.identity().clone(), replica.shared_origin());
-        let group_transport = group_setup.as_ref().map(|group_setup| &group_setup.registration.0);
+        let group_transport = group_setup.as_ref().map(|group_setup| &group_setup.registration.transport);
         let group = group_transport.map(|group_transport| group_transport.group);
         let (budget, requests, receiver) = Budget::channel(
             config.request_bytes_max,
@@ -73,7 +73,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
         });
         let (publisher, status) =
             StatusPublisher::new(status_of(&replica, transport.peers()), replica.upgrade());
-        let kept = Arc::downgrade(&snapshots);
+        let weak_snapshots = Arc::downgrade(&snapshots);
         replica.log_time_passes(clock.now(), applier.log_time());
         let setup =
             WorkerSetup { applier, snapshots, runtime: runtime.clone(), placement, verifies_snapshots };
@@ -98,7 +98,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
             RequestSender { requests, budget },
             status,
             &config,
-            kept,
+            weak_snapshots,
         )))
     }
 }

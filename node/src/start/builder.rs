@@ -96,19 +96,19 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
     /// Sets the storage for the log and the snapshots.
     #[must_use]
     pub fn storage<L2>(self, storage: L2) -> Builder<S, D, E, L2, T> {
-        self.with(|_, transport| (storage, transport))
+        self.map_parts(|_, transport| (storage, transport))
     }
 
     /// Sets the transport to the other members.
     #[must_use]
     pub fn transport<T2>(self, transport: T2) -> Builder<S, D, E, L, T2> {
-        self.with(|storage, _| (storage, transport))
+        self.map_parts(|storage, _| (storage, transport))
     }
 
     /// Selects the engine instead of the default engine, and clears the engine options.
     #[must_use]
     pub fn engine<E2>(self) -> Builder<S, D, E2, L, T> {
-        let mut builder = self.with(|storage, transport| (storage, transport));
+        let mut builder = self.map_parts(|storage, transport| (storage, transport));
         builder.engine_options = None;
         builder.by_default = false;
         builder
@@ -124,7 +124,7 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
     }
 
     /// Rebuilds the builder with another engine type, and with the storage and the transport that `parts` returns.
-    fn with<E2, L2, T2>(self, parts: impl FnOnce(L, T) -> (L2, T2)) -> Builder<S, D, E2, L2, T2> {
+    fn map_parts<E2, L2, T2>(self, parts: impl FnOnce(L, T) -> (L2, T2)) -> Builder<S, D, E2, L2, T2> {
         let Self { cluster, node, members, machine, storage, transport, group_setup, .. } = self;
         let Self { clock, config, engine_options, joins, verifies_snapshots, by_default, .. } = self;
         let (storage, transport) = parts(storage, transport);
@@ -153,7 +153,7 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         group_setup: GroupSetup,
         engine_options: Option<Box<dyn Any + Send>>,
     ) -> Self {
-        self.clock = Some(group_setup.registration.0.shared.clock.clone());
+        self.clock = Some(group_setup.registration.transport.shared.clock.clone());
         if let Some(seed) = group_setup.simulation_seed {
             // Timing-based placement and threads would make a simulation nondeterministic.
             (self.config.seed, self.verifies_snapshots) = (Some(seed), false);
@@ -249,16 +249,17 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         config.check_with_transport(transport.frame_bytes_max())?;
         let initial_members = if joins { Membership::default() } else { check_members(node, &members)? };
         let cluster = ClusterName::new(&cluster).ok_or(StartError::ClusterName { name: cluster })?;
-        let (cluster, initial_members) =
-            group_setup.iter().fold((cluster, initial_members), |own, it| it.interned.cluster(own));
+        let (cluster, initial_members) = group_setup
+            .iter()
+            .fold((cluster, initial_members), |cluster, setup| setup.interned.cluster(cluster));
         let simulated = group_setup.as_ref().and_then(|group_setup| group_setup.simulation_seed);
         let (incarnation, seed) =
-            (Incarnation(simulated.map_or_else(draw, Ok)?), config.seed.map_or_else(draw, Ok)?);
+            (Incarnation(simulated.map_or_else(random_u64, Ok)?), config.seed.map_or_else(random_u64, Ok)?);
         let clock: Arc<dyn Clock> = clock.unwrap_or_else(|| Arc::new(SystemClock::new()));
         let mut identity =
             Identity { cluster, node, engine: E::NAME, store: StoreId::default(), incarnation };
         // All further log lines name the node, including those of the threads and tasks that start in this span.
-        let group = group_setup.as_ref().map(|group_setup| group_setup.registration.0.group.0);
+        let group = group_setup.as_ref().map(|group_setup| group_setup.registration.transport.group.0);
         let span = tracing::info_span!(parent: None, "node", id = node.0, cluster = %identity.cluster, group);
         let _guard = span.entered();
         let mut recovered = storage.attach(&identity)?;
@@ -267,20 +268,22 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         recovered.is_substitute |=
             is_only_member && group_setup.as_ref().is_some_and(GroupSetup::is_substitute);
         if by_default && recovered.outline == LogSummary::default() {
-            tracing::info!("no engine was named, so this new log is one of {}: {NAME_ONE}", E::NAME);
+            tracing::info!("no engine was named, so this new log is one of {}: {NAME_AN_ENGINE}", E::NAME);
         }
 
         let snapshots: Arc<dyn SnapshotStorage> = storage.snapshots().into();
         if !snapshots.is_available() {
             config.snapshot_every_bytes = 0;
         }
-        let own = machine.applied();
-        if own.is_some() {
+        let persisted = machine.applied();
+        if persisted.is_some() {
             config.apply_ahead_bytes_max = 0;
         }
         let placement = Placement::of(&machine, config.apply_on, config.heartbeat);
-        let begins = recovered.outline.snapshot.as_ref().map_or(&initial_members, |mark| &mark.membership);
-        let mut applier = Applier::new(machine, begins.clone()).comparing_every(config.compare_every_entries);
+        let first_members =
+            recovered.outline.snapshot.as_ref().map_or(&initial_members, |mark| &mark.membership);
+        let mut applier =
+            Applier::new(machine, first_members.clone()).comparing_every(config.compare_every_entries);
         let fallback = FallbackRuntime::at_start(&runtime);
         let snapshot = restore_newest(&mut applier, &*snapshots, node, &fallback)?;
         let start = ReplicaSetup {
@@ -294,7 +297,7 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
             engine: engine.map_or_else(E::Options::default, |options| *options),
         };
         let mut replica = Replica::<E, _, _>::new(start, recovered)?;
-        check_persisted_index(node, own, replica.standing().last)?;
+        check_persisted_index(node, persisted, replica.standing().last)?;
         replica.attach(&mut applier, snapshots.is_available())?;
         save_initial_state(&mut replica, &mut applier, &*snapshots, &fallback)?;
         transport.attach(&identity)?;
@@ -314,29 +317,33 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
     }
 }
 
-const NAME_ONE: &str = "which engine that is depends on the features that the program and all its dependencies enable; name one \
+const NAME_AN_ENGINE: &str = "which engine that is depends on the features that the program and all its dependencies enable; name one \
                         with `.engine::<E>()`, the same on all members";
 
 /// Fails if a state machine that persists its own state is ahead of the log.
-pub(crate) fn check_persisted_index(node: NodeId, own: Option<Index>, last: Index) -> Result<(), StartError> {
-    let Some(own) = own.filter(|own| *own > last) else { return Ok(()) };
+pub(crate) fn check_persisted_index(
+    node: NodeId,
+    persisted: Option<Index>,
+    last: Index,
+) -> Result<(), StartError> {
+    let Some(persisted) = persisted.filter(|persisted| *persisted > last) else { return Ok(()) };
     let problem = format!(
-        "the state machine says that it holds everything up to entry {own}, but the log ends at {last}: one of the two belongs to another node, or was lost; give both an empty directory, and add the node again"
+        "the state machine says that it holds everything up to entry {persisted}, but the log ends at {last}: one of the two belongs to another node, or was lost; give both an empty directory, and add the node again"
     );
     Err(StartError::Log { node, problem })
 }
 
 /// Returns the initial membership. Fails if `members` is too long, has duplicates, or lacks `node`.
 pub(crate) fn check_members(node: NodeId, members: &[NodeId]) -> Result<Membership, StartError> {
-    let wrong = |problem| Err(StartError::Members { node, problem });
+    let invalid = |problem| Err(StartError::Members { node, problem });
     let Ok(initial_members) = Membership::of_voters(members.iter().copied()) else {
-        return wrong("there are too many members; 3 or 5 are usual, 1024 the most");
+        return invalid("there are too many members; 3 or 5 are usual, 1024 the most");
     };
     if initial_members.voters().len() != members.len() {
-        return wrong("a node is listed twice among the members; list each once");
+        return invalid("a node is listed twice among the members; list each once");
     }
     if !initial_members.is_voter(node) {
-        return wrong(
+        return invalid(
             "it is not among the members; the list names every initial member, this one included; a node that was added later starts with `join()`, every time",
         );
     }
@@ -344,7 +351,7 @@ pub(crate) fn check_members(node: NodeId, members: &[NodeId]) -> Result<Membersh
 }
 
 /// Returns a random number from the operating system.
-pub(crate) fn draw() -> Result<u64, StartError> {
+pub(crate) fn random_u64() -> Result<u64, StartError> {
     getrandom::u64().map_err(|_| StartError::Options {
         field: "seed",
         problem: "must be given, because the system has no source of randomness",

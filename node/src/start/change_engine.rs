@@ -52,7 +52,7 @@ async fn copy<Old: Engine, New: Engine>(
         copy.append(snapshot.read_at(copy.len(), SNAPSHOT_CHUNK_BYTES_MAX).await?).await?;
     }
     copy.finish().await?;
-    begin_with(&mut new, mark).await
+    begin_after_snapshot(&mut new, mark).await
 }
 
 /// Attaches `new` as the log of `node`. Fails unless the log is empty.
@@ -71,7 +71,10 @@ pub(crate) async fn attach_empty<E: Engine>(
 }
 
 /// Initializes a new log to follow a snapshot that is already stored. Returns the snapshot's last index.
-pub(crate) async fn begin_with(new: &mut impl LogStorage, mark: SnapshotMark) -> Result<Index, StartError> {
+pub(crate) async fn begin_after_snapshot(
+    new: &mut impl LogStorage,
+    mark: SnapshotMark,
+) -> Result<Index, StartError> {
     let (upto, generation) = (mark.index, mark.generation);
     let batch: Batch = [Op::SnapshotMark(mark), Op::Compact { upto, generation }].into_iter().collect();
     new.submit(WriteSeq(1), batch)?;

@@ -103,7 +103,7 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
         let registration = GroupRegistration::new(shared, group, Mailbox::for_replica())
             .map_err(|problem| StartError::Group { group, problem })?;
         let log = lock(&inner.state.storage).as_mut().ok_or(StorageError::Poisoned)?.log(group)?;
-        let transport = registration.0.clone();
+        let transport = registration.transport.clone();
         let seed = inner.simulation.as_ref().map(|random| lock(random).roll());
         let group_setup =
             GroupSetup { registration, interned: inner.interned.clone(), simulation_seed: seed };

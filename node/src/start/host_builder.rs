@@ -18,10 +18,10 @@ use crate::host::bundle::OVERHEAD_BYTES;
 use crate::host::config::HostConfig;
 use crate::host::host_state::HostState;
 use crate::host::shared::{Counts, HostShared, Peers, Settings};
-use crate::host::storage::{AnyStorage, Erased};
+use crate::host::storage::{AnyStorage, ErasedStorage};
 use crate::host::task::Task;
 use crate::host::{Host, HostInner};
-use crate::start::builder::{NoStorage, NoTransport, draw};
+use crate::start::builder::{NoStorage, NoTransport, random_u64};
 use crate::start::choice::Choice;
 use crate::system_clock::SystemClock;
 use crate::worker::pool::{Pool, Pools};
@@ -137,8 +137,12 @@ impl<D, E, G, T> HostBuilder<D, E, G, T> {
             "is a choice that cannot name its engine before a node starts; name one with `.engine::<E>()`";
         let engine = E::name(self.storage.engine()?.as_deref())
             .ok_or(StartError::Options { field: "engine", problem })?;
-        let inner =
-            start(self.setup, engine, Box::new(Erased((self.storage, engine))), Box::new(self.transport))?;
+        let inner = start(
+            self.setup,
+            engine,
+            Box::new(ErasedStorage { storage: self.storage, engine }),
+            Box::new(self.transport),
+        )?;
         Ok(Host { inner: Arc::new(inner), engines: PhantomData })
     }
 }
@@ -156,7 +160,7 @@ fn start(
     config.check()?;
     options.check_with_transport(frame_bytes_max.saturating_sub(OVERHEAD_BYTES))?;
     let cluster = ClusterName::new(&cluster).ok_or(StartError::ClusterName { name: cluster })?;
-    let mut random = Prng(simulation_seed.map_or_else(draw, Ok)?);
+    let mut random = Prng(simulation_seed.map_or_else(random_u64, Ok)?);
     let mut identity = Identity {
         cluster,
         node,

@@ -17,8 +17,8 @@ use tokio::sync::watch;
 use crate::backup::format::BackupReader;
 use crate::backup::{BackupError, BackupInfo};
 use crate::start::builder::check_members;
-use crate::start::change_engine::{attach_empty, begin_with, refuse};
-use crate::start::unsafe_recovery::{NewCluster, name_of};
+use crate::start::change_engine::{attach_empty, begin_after_snapshot, refuse};
+use crate::start::unsafe_recovery::{NewCluster, cluster_name};
 use crate::worker::block_on::{Owner, block_on, block_on_owned, run_on_thread};
 
 /// Initializes the log of `node`, an initial member of a new cluster, from a backup of `cluster`. Call it once for each initial member,
@@ -54,14 +54,13 @@ pub async fn restore_backup<E: Engine, S: StateMachine>(
     machine: S,
 ) -> Result<S, BackupError> {
     let initial_members = check_members(node, &new_cluster.members)?;
-    let (cluster, name) = (name_of(cluster)?, name_of(&new_cluster.name)?);
+    let (cluster, name) = (cluster_name(cluster)?, cluster_name(&new_cluster.name)?);
     if name == cluster {
-        let problem = "the new cluster needs another name than the old one: by that its members tell those of the \
-                       old one apart";
+        let problem = "the new cluster needs another name than the old one: its members use the name to reject the old members";
         return Err(refuse(node, problem.to_owned()).into());
     }
     // The sender is dropped when the caller drops the future, which cancels the restore.
-    let (_waits, mut owner) = watch::channel(());
+    let (_caller, mut owner) = watch::channel(());
     let restore = move || {
         let backup = unless_abandoned(&mut owner, BackupReader::open(backup))?;
         check::<S>(&backup, &cluster, &machine)?;
@@ -70,9 +69,9 @@ pub async fn restore_backup<E: Engine, S: StateMachine>(
         let mark = SnapshotMark { index, generation, membership: initial_members };
         block_on(attach_empty::<E>(&name, node, &mut new))?;
         let copy = block_on(new.snapshots().begin(&mark))?;
-        let copying = Copying { backup, copy, owner, chunk: Bytes::new(), failed: None };
+        let copying = CopyingReader { backup, copy, owner, chunk: Bytes::new(), failed: None };
         let machine = copying.restore(machine, mark.clone())?;
-        block_on(begin_with(&mut new, mark))?;
+        block_on(begin_after_snapshot(&mut new, mark))?;
         Ok(machine)
     };
     run_on_thread(restore).await.map_err(|failure| refuse(node, failure.0))?
@@ -87,7 +86,7 @@ fn check<S: StateMachine>(
     let info = &backup.info;
     if info.cluster != *cluster {
         let (found, expected) = (info.cluster.to_string(), cluster.to_string());
-        let remedy = "take that one's backup, or name the cluster of this one";
+        let remedy = "use a backup of the expected cluster, or name the cluster of this backup";
         return Err(BackupError::Foreign { what: "cluster", found, expected, remedy });
     }
     if S::Command::form().reads(&backup.commands) == Reads::Nothing {
@@ -95,20 +94,21 @@ fn check<S: StateMachine>(
         let remedy = "its commands have another schema, so restore it with the program that wrote it";
         return Err(BackupError::Foreign { what: "service", found, expected, remedy });
     }
-    if let Some(own) = machine.applied().filter(|own| *own > Index::ZERO) {
-        let cause = format!("it has a state of its own already, up to entry {own}; let it begin with none");
-        return Err(unfit::<S>(info, Failure(cause)));
+    if let Some(persisted) = machine.applied().filter(|persisted| *persisted > Index::ZERO) {
+        let cause =
+            format!("it has a state of its own already, up to entry {persisted}; let it begin with none");
+        return Err(state_error::<S>(info, Failure(cause)));
     }
-    let runs = ClusterVersion::with_machine(machine.machine_version());
-    runs.check(info.version, "the backup").map_err(|failure| unfit::<S>(info, failure))
+    let supported = ClusterVersion::with_machine(machine.machine_version());
+    supported.check(info.version, "the backup").map_err(|failure| state_error::<S>(info, failure))
 }
 
-fn unfit<S>(info: &BackupInfo, Failure(cause): Failure) -> BackupError {
+fn state_error<S>(info: &BackupInfo, Failure(cause): Failure) -> BackupError {
     BackupError::State { found: info.service.clone(), expected: type_name::<S>().to_owned(), cause }
 }
 
 /// A reader of a backup's state that also writes the state to a snapshot.
-struct Copying<R> {
+struct CopyingReader<R> {
     backup: BackupReader<R>,
     copy: Box<dyn SnapshotWriter>,
     owner: Owner,
@@ -117,7 +117,7 @@ struct Copying<R> {
     failed: Option<BackupError>,
 }
 
-impl<R: AsyncRead + Unpin> Copying<R> {
+impl<R: AsyncRead + Unpin> CopyingReader<R> {
     /// Restores the state into `machine`, and finishes the snapshot if the whole backup is valid. Blocks.
     fn restore<S: StateMachine>(mut self, machine: S, mark: SnapshotMark) -> Result<S, BackupError> {
         let mut applier = Applier::new(machine, mark.membership.clone());
@@ -125,7 +125,7 @@ impl<R: AsyncRead + Unpin> Copying<R> {
         if let Some(failed) = self.failed {
             return Err(failed);
         }
-        restored.map_err(|failure| unfit::<S>(&self.backup.info, failure))?;
+        restored.map_err(|failure| state_error::<S>(&self.backup.info, failure))?;
         // The state machine may stop reading before the end of the backup.
         while self.advance()? {}
         block_on(self.copy.finish())?;
@@ -141,13 +141,13 @@ impl<R: AsyncRead + Unpin> Copying<R> {
     }
 }
 
-impl<R: AsyncRead + Unpin> Read for Copying<R> {
+impl<R: AsyncRead + Unpin> Read for CopyingReader<R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         if self.chunk.is_empty() {
             self.advance().map_err(|failed| {
-                let shown = io::Error::other(failed.clone());
+                let io_error = io::Error::other(failed.clone());
                 self.failed = Some(failed);
-                shown
+                io_error
             })?;
         }
         let len = out.len().min(self.chunk.len());

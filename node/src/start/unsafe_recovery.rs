@@ -20,7 +20,7 @@ use replica::{Applier, SharedOrigin, StoredOrigin, without_stores};
 use tokio::sync::watch;
 
 use crate::start::builder::{check_members, check_persisted_index};
-use crate::start::change_engine::{attach_empty, begin_with, identity, refuse};
+use crate::start::change_engine::{attach_empty, begin_after_snapshot, identity, refuse};
 use crate::worker::block_on::{WriteSnapshot, block_on, run_on_thread};
 use crate::worker::fallback_runtime::FallbackRuntime;
 use crate::worker::restore;
@@ -61,7 +61,7 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
     /// # Errors
     /// [`StartError`] if the log belongs to another node or is damaged, or if its snapshot is missing.
     pub async fn open(cluster: &str, node: impl Into<NodeId>, log: L) -> Result<Self, StartError> {
-        let (node, name) = (node.into(), name_of(cluster)?);
+        let (node, name) = (node.into(), cluster_name(cluster)?);
         run_on_thread(move || block_on(Self::read(name, node, log)))
             .await
             .map_err(|failure| refuse(node, failure.0))?
@@ -83,7 +83,7 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
             );
             return Err(refuse(node, problem));
         }
-        let (last, generation) = end::<E>(summary, snapshot.as_ref());
+        let (last, generation) = last_contiguous::<E>(summary, snapshot.as_ref());
         let in_log = summary.memberships().iter().rev().find(|entry| entry.index <= last);
         let in_log =
             in_log.filter(|entry| entry.index > covered).map(|entry| Membership::decode(&entry.body));
@@ -134,8 +134,9 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
     /// With a single leader, the log whose last entry has the higher generation (term) wins, and then the longer log, as in an election
     /// (Ongaro and Ousterhout 2014, section 5.4.1). If each slot is decided independently, the longer log wins.
     pub fn compare(&self, other: &Self) -> Ordering {
-        let rank =
-            |of: &Self| (if E::CAPABILITIES.holes { Generation::ZERO } else { of.generation }, of.last);
+        let rank = |survivor: &Self| {
+            (if E::CAPABILITIES.holes { Generation::ZERO } else { survivor.generation }, survivor.last)
+        };
         rank(self).cmp(&rank(other))
     }
 
@@ -159,7 +160,7 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
         self.check(new_cluster, loss_accepted_of)?;
         let initial_members =
             check_members(node, &new_cluster.members)?.with_member_info_of(&self.addresses());
-        let (name, survivor_log) = (name_of(&new_cluster.name)?, self.survivor_log());
+        let (name, survivor_log) = (cluster_name(&new_cluster.name)?, self.survivor_log());
         // Generation zero is below every generation of the new cluster.
         let mark =
             SnapshotMark { index: self.last, generation: Generation::ZERO, membership: initial_members };
@@ -172,7 +173,7 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
             point.write_to(&mut copy).map_err(|error| refuse(node, format!("its snapshot: {error}")))?;
             copy.finish()?;
             applier.leave_cluster().map_err(|failure| refuse(survivor_log.node, failure.0))?;
-            block_on(begin_with(&mut new, mark))?;
+            block_on(begin_after_snapshot(&mut new, mark))?;
             Ok(applier.into_machine())
         };
         run_on_thread(bootstrap).await.map_err(|failure| refuse(node, failure.0))?
@@ -198,8 +199,7 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
             return Err(refuse(self.node, problem));
         }
         if new_cluster.name == self.cluster.as_str() {
-            let problem = "the new cluster needs another name than the old one: by that its members tell those of \
-                           the old one apart, should they come back";
+            let problem = "the new cluster needs another name than the old one: its members use the name to reject the old members, should they come back";
             return Err(refuse(self.node, problem.to_owned()));
         }
         if self.last == Index::ZERO {
@@ -252,7 +252,7 @@ impl<R: LogReader> SurvivorLog<R> {
 }
 
 /// Returns the index and the generation of the last entry after the snapshot and before the first gap.
-fn end<E: Engine>(summary: &LogSummary, snapshot: Option<&SnapshotMark>) -> (Index, Generation) {
+fn last_contiguous<E: Engine>(summary: &LogSummary, snapshot: Option<&SnapshotMark>) -> (Index, Generation) {
     let mark = snapshot.cloned().unwrap_or_default();
     // If the node stopped before its log was adapted to a newer snapshot, entries of a divergent history may follow. Ignore them.
     let continues = E::CAPABILITIES.holes
@@ -262,7 +262,7 @@ fn end<E: Engine>(summary: &LogSummary, snapshot: Option<&SnapshotMark>) -> (Ind
     (last, summary.generation_at(last).unwrap_or(mark.generation))
 }
 
-pub(crate) fn name_of(cluster: &str) -> Result<ClusterName, StartError> {
+pub(crate) fn cluster_name(cluster: &str) -> Result<ClusterName, StartError> {
     ClusterName::new(cluster).ok_or_else(|| StartError::ClusterName { name: cluster.to_owned() })
 }
 

@@ -28,8 +28,8 @@ pub fn write_backup<S: StateMachine>(
 ) -> io::Result<()> {
     let version = initial_version(machine);
     let write_state = |out: &mut dyn Write| write_initial_snapshot(machine, out);
-    let mut counted = Counted(0);
-    write_state(&mut counted)?;
+    let mut counter = ByteCounter(0);
+    write_state(&mut counter)?;
     let info = BackupInfo {
         cluster,
         engine: "none".to_owned(),
@@ -40,16 +40,16 @@ pub fn write_backup<S: StateMachine>(
         // A restore replaces the members.
         membership: Membership::of_voters([NodeId(1)]).map_err(io::Error::other)?,
         version,
-        state_bytes: counted.0,
+        state_bytes: counter.0,
         checksum: 0,
     };
-    let mut writer = at_once(BackupWriter::begin(Blocking(out), &info, &S::Command::form()))?;
+    let mut writer = complete_now(BackupWriter::begin(Blocking(out), &info, &S::Command::form()))?;
     write_state(&mut writer)?;
-    at_once(writer.finish()).map(drop)
+    complete_now(writer.finish()).map(drop)
 }
 
 /// Completes a write to [`Blocking`], which is never pending.
-fn at_once<T>(writing: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+fn complete_now<T>(writing: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     writing.now_or_never().unwrap_or_else(|| Err(io::ErrorKind::WouldBlock.into()))
 }
 
@@ -72,7 +72,7 @@ impl AsyncWrite for Blocking<'_> {
 
 impl Write for BackupWriter<Blocking<'_>> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        at_once(self.append(bytes)).map(|()| bytes.len())
+        complete_now(self.append(bytes)).map(|()| bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -81,9 +81,9 @@ impl Write for BackupWriter<Blocking<'_>> {
 }
 
 /// A writer that only counts bytes.
-struct Counted(u64);
+struct ByteCounter(u64);
 
-impl Write for Counted {
+impl Write for ByteCounter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0 += bytes.len() as u64;
         Ok(bytes.len())

@@ -90,7 +90,7 @@ impl<S: StateMachine> Worker<S> {
         writers: Option<Arc<Pool>>,
     ) -> (Self, watch::Sender<()>) {
         let WorkerSetup { applier, snapshots, runtime, placement, verifies_snapshots } = setup;
-        let (hold, owner) = watch::channel(());
+        let (owner_sender, owner) = watch::channel(());
         let (version, writing, failed) = (applier.cluster_version(), None, false);
         let worker = Self {
             applier,
@@ -105,11 +105,11 @@ impl<S: StateMachine> Worker<S> {
             writers,
             failed,
         };
-        (worker, hold)
+        (worker, owner_sender)
     }
 
     /// Runs `batch` on the node's task, and reports its duration to the [`Placement`].
-    pub(crate) fn timed(&mut self, batch: impl FnOnce(&mut Self)) {
+    pub(crate) fn run_timed(&mut self, batch: impl FnOnce(&mut Self)) {
         let started = self.placement.start_batch();
         batch(self);
         self.placement.end_batch(started);
@@ -207,7 +207,7 @@ impl<S: StateMachine> Worker<S> {
         };
         let (snapshots, feedback) = (self.snapshots.clone(), self.feedback.clone());
         let (runtime, owner) = (self.runtime.clone(), self.owner.clone());
-        let (ends, writing) = oneshot::channel::<()>();
+        let (written_sender, writing) = oneshot::channel::<()>();
         let span = Span::current();
         let write = move || {
             let _span = span.entered();
@@ -221,7 +221,7 @@ impl<S: StateMachine> Worker<S> {
             drop(snapshots);
             // The node may have stopped meanwhile.
             let _ = feedback.unbounded_send(taken);
-            drop(ends);
+            drop(written_sender);
         };
         if let Some(writers) = &self.writers {
             self.writing = Some(writing);
@@ -234,7 +234,7 @@ impl<S: StateMachine> Worker<S> {
     }
 
     /// Waits for the snapshot in progress. It must not appear in the data directory after another node has opened that directory.
-    pub(crate) async fn written(&mut self) {
+    pub(crate) async fn wait_for_snapshot(&mut self) {
         if let Some(writing) = self.writing.take() {
             let _ = writing.await;
         }
@@ -268,8 +268,8 @@ pub(crate) enum SnapshotError {
 }
 
 impl From<SnapshotError> for Failure {
-    fn from(unwritten: SnapshotError) -> Self {
-        match unwritten {
+    fn from(error: SnapshotError) -> Self {
+        match error {
             SnapshotError::Refused(cause) => Self(cause),
             SnapshotError::Panicked(failure) => failure,
         }

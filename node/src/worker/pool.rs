@@ -141,7 +141,7 @@ mod tests {
         assert_eq!(finished.recv(), Ok("hangs"));
         pool.run(move || done.send("other").unwrap());
         pool.add_thread_if_stuck();
-        assert_eq!(lock(&pool.state).threads, 1, "it has only just begun to wait");
+        assert_eq!(lock(&pool.state).threads, 1, "the first check only marks the pool as stuck");
         pool.add_thread_if_stuck();
         assert_eq!(finished.recv(), Ok("other"));
         drop(release);

@@ -41,9 +41,9 @@ enum Executor<S: StateMachine> {
     /// The worker is on the node's task.
     Inline(Box<Worker<S>>),
     /// The worker is on a dedicated thread, which returns it once its placement is inline.
-    Thread { work: mpsc::Sender<Work<S>>, back: oneshot::Receiver<Returned<S>> },
+    Thread { work: mpsc::Sender<Work<S>>, returned: oneshot::Receiver<Returned<S>> },
     /// The worker is on the host's pool, which returns it after each job. So a busy state machine does not monopolize a thread.
-    Pool { back: oneshot::Receiver<Box<Worker<S>>>, waiting: Vec<Work<S>> },
+    Pool { returned: oneshot::Receiver<Box<Worker<S>>>, waiting: Vec<Work<S>> },
     /// The worker is lost: no thread could be spawned, and it must not run on the node's task.
     Gone,
 }
@@ -88,7 +88,7 @@ impl<S: StateMachine> WorkerPort<S> {
     pub(crate) fn apply(&mut self, works: &mut Vec<ApplyWorkOf<S>>, feedback: &mut Vec<Feedback>) -> bool {
         match &mut self.executor {
             Executor::Inline(worker) if worker.placement.on() == ApplyOn::Inline && !takes_long(works) => {
-                worker.timed(|worker| worker.apply_all(works.drain(..), feedback));
+                worker.run_timed(|worker| worker.apply_all(works.drain(..), feedback));
                 true
             }
             // Send only the snapshot to a thread. From there, each response to a preceding command would have to wake the runtime.
@@ -104,7 +104,7 @@ impl<S: StateMachine> WorkerPort<S> {
     pub(crate) fn read(&mut self, reads: &mut Vec<ReadTicket<S>>, feedback: &mut Vec<Feedback>) -> bool {
         match &mut self.executor {
             Executor::Inline(worker) if worker.placement.on() == ApplyOn::Inline => {
-                worker.timed(|worker| worker.read_all(reads.drain(..)));
+                worker.run_timed(|worker| worker.read_all(reads.drain(..)));
                 true
             }
             _ => self.dispatch(Work::Read(mem::take(reads)), feedback),
@@ -115,10 +115,12 @@ impl<S: StateMachine> WorkerPort<S> {
     /// lost.
     pub(crate) fn resume(&mut self, feedback: &mut Vec<Feedback>) -> bool {
         let returned = match &mut self.executor {
-            Executor::Thread { back, .. } => {
-                back.try_recv().map(|back| (back.worker, back.works.try_iter().collect()))
+            Executor::Thread { returned, .. } => {
+                returned.try_recv().map(|Returned { worker, works }| (worker, works.try_iter().collect()))
             }
-            Executor::Pool { back, waiting } => back.try_recv().map(|worker| (worker, mem::take(waiting))),
+            Executor::Pool { returned, waiting } => {
+                returned.try_recv().map(|worker| (worker, mem::take(waiting)))
+            }
             Executor::Inline(_) | Executor::Gone => return true,
         };
         match (returned, &self.threads) {
@@ -162,7 +164,7 @@ impl<S: StateMachine> WorkerPort<S> {
             self.executor = Executor::Inline(worker);
         }
         match &mut self.executor {
-            Executor::Inline(worker) => worker.timed(|worker| worker.execute(work, feedback)),
+            Executor::Inline(worker) => worker.run_timed(|worker| worker.execute(work, feedback)),
             Executor::Thread { work: works, .. } => return works.send(work).is_ok(),
             Executor::Pool { waiting, .. } => waiting.push(work),
             Executor::Gone => return false,
@@ -172,7 +174,7 @@ impl<S: StateMachine> WorkerPort<S> {
 
     /// Moves the worker to a new dedicated thread. Returns the worker with the error if the thread cannot be spawned.
     fn move_to_thread(&mut self, worker: Box<Worker<S>>) -> Result<(), (io::Error, Box<Worker<S>>)> {
-        let ((work, works), (return_to, back)) = (mpsc::channel(), oneshot::channel());
+        let ((work, works), (return_to, returned)) = (mpsc::channel(), oneshot::channel());
         let (sender, receiver) = mpsc::sync_channel(1);
         let span = Span::current();
         let run = move || {
@@ -188,7 +190,7 @@ impl<S: StateMachine> WorkerPort<S> {
             return Err((error, worker));
         }
         self.executor = match sender.send(worker) {
-            Ok(()) => Executor::Thread { work, back },
+            Ok(()) => Executor::Thread { work, returned },
             Err(mpsc::SendError(worker)) => Executor::Inline(worker),
         };
         Ok(())
@@ -196,8 +198,8 @@ impl<S: StateMachine> WorkerPort<S> {
 
     /// Waits until the worker has finished its work. Returns the worker if it is still alive, because dropping its state may be slow.
     pub(crate) async fn end(mut self) -> Option<Box<Worker<S>>> {
-        while let Executor::Pool { back, waiting } = &mut self.executor {
-            let (worker, works) = (back.await.ok()?, mem::take(waiting));
+        while let Executor::Pool { returned, waiting } = &mut self.executor {
+            let (worker, works) = (returned.await.ok()?, mem::take(waiting));
             self.executor = match &self.threads {
                 Threads::Shared(pools) if !works.is_empty() => run_on_pool(pools, worker, works),
                 _ => Executor::Inline(worker),
@@ -206,9 +208,9 @@ impl<S: StateMachine> WorkerPort<S> {
         let Self { executor, owner, .. } = self;
         let mut worker = match executor {
             Executor::Inline(worker) => worker,
-            Executor::Thread { work, back } => {
+            Executor::Thread { work, returned } => {
                 drop(work);
-                let Returned { mut worker, works } = back.await.ok()?;
+                let Returned { mut worker, works } = returned.await.ok()?;
                 // The work that arrived too late for the thread must run too, and may be slow.
                 let finish = move || {
                     works.iter().for_each(|work| worker.execute(work, &mut Vec::new()));
@@ -218,7 +220,7 @@ impl<S: StateMachine> WorkerPort<S> {
             }
             Executor::Pool { .. } | Executor::Gone => return None,
         };
-        worker.written().await;
+        worker.wait_for_snapshot().await;
         drop(owner);
         Some(worker)
     }
@@ -230,16 +232,16 @@ fn run_on_pool<S: StateMachine>(
     mut worker: Box<Worker<S>>,
     works: Vec<Work<S>>,
 ) -> Executor<S> {
-    let (return_to, back) = oneshot::channel();
+    let (return_to, returned) = oneshot::channel();
     pools.machines.run(move || {
         let (reports, mut feedback) = (worker.feedback.clone(), Vec::new());
-        let worked = caught(|| works.into_iter().for_each(|work| worker.execute(work, &mut feedback)));
+        let result = caught(|| works.into_iter().for_each(|work| worker.execute(work, &mut feedback)));
         // Return the worker before reporting, and always report. A report wakes the driver, which then takes the worker back.
-        feedback.push(worked.map_or_else(panicked, |()| worker.progress()));
+        feedback.push(result.map_or_else(panicked, |()| worker.progress()));
         drop(return_to.send(worker));
         feedback.into_iter().for_each(|it| drop(reports.unbounded_send(it)));
     });
-    Executor::Pool { back, waiting: Vec::new() }
+    Executor::Pool { returned, waiting: Vec::new() }
 }
 
 /// The main loop of a dedicated thread. Runs work until the worker's placement is inline, or the node has ended.
@@ -252,7 +254,7 @@ fn run<S: StateMachine>(
     let _guard = runtime.enter();
     // The node may have stopped meanwhile.
     let report = |feedback: &mut Vec<_>| feedback.drain(..).for_each(|it| drop(reports.unbounded_send(it)));
-    let worked = caught(|| {
+    let result = caught(|| {
         for work in &works {
             worker.execute(work, &mut feedback);
             if worker.placement.on() == ApplyOn::Inline {
@@ -262,15 +264,15 @@ fn run<S: StateMachine>(
         }
         false
     });
-    if worked == Ok(true) {
+    if result == Ok(true) {
         // Return the worker before reporting, and always report. A report wakes the driver, which then takes the worker back.
         feedback.push(worker.progress());
         drop(return_to.send(Returned { worker, works }));
         return report(&mut feedback);
     }
-    feedback.extend(worked.err().map(panicked));
+    feedback.extend(result.err().map(panicked));
     report(&mut feedback);
-    block_on(worker.written());
+    block_on(worker.wait_for_snapshot());
     drop(worker);
     drop(return_to);
 }

@@ -24,7 +24,7 @@ fn operators() -> ClientAccess {
     ClientAccess::default().anonymous(Permission::Administer)
 }
 
-fn answer(outcome: Result<(), Error>) -> Bytes {
+fn reply_frame(outcome: Result<(), Error>) -> Bytes {
     wire::encode_reply(NUMBER, &(None, outcome.map(|()| Reply::Query(Bytes::new()))), "")
 }
 
@@ -73,7 +73,7 @@ async fn restore_without_end_marker_fails() {
         assert_eq!(admin.awaits_backup().await, Ok(true));
         let (address, remote) = &admin.members[0];
         let mut connection = BackupConnection::begin(address, remote, AdminCall::Restore).await.unwrap();
-        assert!(matches!(connection.next().await, Ok(BackupFrame::Answer((_, Ok(_))))));
+        assert!(matches!(connection.next().await, Ok(BackupFrame::Reply((_, Ok(_))))));
         // All data arrives, but the empty chunk that marks the end does not.
         connection.send(&wire::encode_chunk(NUMBER, b"a backup")).await.unwrap();
         drop(connection);
@@ -91,7 +91,7 @@ async fn restore_disconnect_is_unknown_only_after_last_chunk() {
     for (frames, may_have_begun) in [(0, false), (2, true)] {
         let breaking = async {
             let mut stream = accept_call(&node).await;
-            stream.write_all(&answer(Ok(()))).await.unwrap();
+            stream.write_all(&reply_frame(Ok(()))).await.unwrap();
             for _ in 0..frames {
                 read_frame(&mut stream, CHUNK_BYTES_MAX + OVERHEAD_BYTES).await.unwrap();
             }
@@ -108,17 +108,17 @@ async fn backup_hung_member_is_skipped() {
     let members = [TcpListener::bind(ANY).await.unwrap(), TcpListener::bind(ANY).await.unwrap()];
     let addresses = members.each_ref().map(|member| member.local_addr().unwrap().to_string());
     let admin = AdminClient::remote("", addresses, None);
-    let answering = async {
+    let serving = async {
         let _frozen = accept_call(&members[0]).await;
         // The admin client is now waiting for the first member.
         tokio::time::pause();
         tokio::time::advance(IDLE_TIMEOUT).await;
         tokio::time::resume();
-        let refusal = Err(Error::Refused { reason: "it is the second".to_owned() });
-        accept_call(&members[1]).await.write_all(&answer(refusal)).await.unwrap();
+        let refusal = Err(Error::Refused { reason: "refused by the second member".to_owned() });
+        accept_call(&members[1]).await.write_all(&reply_frame(refusal)).await.unwrap();
     };
-    let (refused, ()) = join!(admin.backup(Vec::new()), answering);
-    assert!(refused.unwrap_err().to_string().contains("it is the second"));
+    let (refused, ()) = join!(admin.backup(Vec::new()), serving);
+    assert!(refused.unwrap_err().to_string().contains("refused by the second member"));
 }
 
 #[tokio::test]
@@ -134,7 +134,7 @@ async fn restore_hung_node_times_out() {
         let freezing = async {
             let mut stream = accept_call(&node).await;
             if is_ready {
-                stream.write_all(&answer(Ok(()))).await.unwrap();
+                stream.write_all(&reply_frame(Ok(()))).await.unwrap();
             }
             for _ in 0..frames {
                 read_frame(&mut stream, CHUNK_BYTES_MAX + OVERHEAD_BYTES).await.unwrap();

@@ -34,17 +34,17 @@ async fn handshake_at(
 ) -> (Result<(), String>, Option<Permission>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let calling = async {
+    let dialling = async {
         let stream = TcpStream::connect(address).await.unwrap();
         let mut socket = credentials.secure(stream, &format!("{host}:6400").parse().unwrap()).await?;
         client_handshake(&mut socket, "orchard", consensus_api::GroupId::ZERO, credentials).await
     };
-    let answering = async {
+    let serving = async {
         let mut socket = access.secure(listener.accept().await.unwrap().0).await.ok()?;
         let admitted = server_handshake(&mut socket, "orchard", access, |_| Ok(())).await.ok()??;
         Some(admitted.0)
     };
-    join!(calling, answering)
+    join!(dialling, serving)
 }
 
 async fn run_handshake(
@@ -64,56 +64,62 @@ const WRITES: (Result<(), String>, Option<Permission>) = (Ok(()), Some(Permissio
 
 #[tokio::test]
 async fn member_certificate_must_name_dialled_host() {
-    let ours = Authority::default();
-    let access = ClientAccess::default().tls(listener_tls(&ours, &["127.0.0.1", "node-1.example"]));
-    let credentials = ClientCredentials::from(client_tls(&ours));
+    let cluster_ca = Authority::default();
+    let access = ClientAccess::default().tls(listener_tls(&cluster_ca, &["127.0.0.1", "node-1.example"]));
+    let credentials = ClientCredentials::from(client_tls(&cluster_ca));
     for host in ["127.0.0.1", "node-1.example"] {
         assert_eq!(handshake_at(host, &access, &credentials).await, WRITES, "{host}");
     }
     for host in ["127.0.0.2", "node-2.example"] {
         assert_refused(handshake_at(host, &access, &credentials).await, "is only valid for");
     }
-    let named = client_tls(&ours).server_name("node-1.example").unwrap().into();
-    assert_eq!(handshake_at("node-2.example", &access, &named).await, WRITES);
-    let wrongly_named = client_tls(&ours).server_name("node-2.example").unwrap();
+    let with_name = client_tls(&cluster_ca).server_name("node-1.example").unwrap().into();
+    assert_eq!(handshake_at("node-2.example", &access, &with_name).await, WRITES);
+    let wrongly_named = client_tls(&cluster_ca).server_name("node-2.example").unwrap();
     assert_refused(run_handshake(&access, wrongly_named).await, "dial one of these names");
     assert_refused(
         run_handshake(&access, client_tls(&Authority::default())).await,
         "another authority has signed its certificate",
     );
-    assert!(client_tls(&ours).server_name("a b").unwrap_err().to_string().contains("is no host name"));
+    assert!(client_tls(&cluster_ca).server_name("a b").unwrap_err().to_string().contains("is no host name"));
 }
 
 #[tokio::test]
 async fn tls_on_one_side_only_fails_with_reason() {
-    let ours = Authority::default();
-    let demanding = ClientAccess::default().tls(listener_tls(&ours, &["127.0.0.1"]));
+    let cluster_ca = Authority::default();
+    let tls_only = ClientAccess::default().tls(listener_tls(&cluster_ca, &["127.0.0.1"]));
     for without in [ClientCredentials::default(), ClientCredentials::default().for_admin()] {
         assert_refused(
-            run_handshake(&demanding, without).await,
+            run_handshake(&tls_only, without).await,
             "it demands TLS; give the client the certificate",
         );
     }
-    assert_refused(run_handshake(&ClientAccess::default(), client_tls(&ours)).await, "connect without TLS");
+    assert_refused(
+        run_handshake(&ClientAccess::default(), client_tls(&cluster_ca)).await,
+        "connect without TLS",
+    );
 }
 
 #[tokio::test]
 async fn certificates_and_secrets_grant_permissions() {
-    let (ours, operators) = (Authority::default(), Authority::default());
+    let (cluster_ca, operators) = (Authority::default(), Authority::default());
     let secret = |byte| credentials::Secret::new([byte; 32]).unwrap();
-    let tls = listener_tls(&ours, &["127.0.0.1"]);
+    let tls = listener_tls(&cluster_ca, &["127.0.0.1"]);
     let tls = tls.admit_pem(Permission::Administer, &operators.pem()).unwrap();
-    let tls = tls.admit_pem(Permission::Read, &ours.pem()).unwrap();
+    let tls = tls.admit_pem(Permission::Read, &cluster_ca.pem()).unwrap();
     let access = ClientAccess::default().tls(tls);
     assert!(!access.is_open_to(Permission::Read));
     let presenting = |authority: &Authority| {
         let [certificate, key] = authority.issue(&["somebody"]);
-        client_tls(&ours).certificate_pem(&certificate, &key).unwrap()
+        client_tls(&cluster_ca).certificate_pem(&certificate, &key).unwrap()
     };
-    let may = |permission| (Ok(()), Some(permission));
-    assert_eq!(run_handshake(&access, presenting(&operators)).await, may(Permission::Administer));
-    assert_eq!(run_handshake(&access, presenting(&ours)).await, may(Permission::Read));
-    assert_refused(run_handshake(&access, client_tls(&ours)).await, "it asks for a secret or a certificate");
+    let granted = |permission| (Ok(()), Some(permission));
+    assert_eq!(run_handshake(&access, presenting(&operators)).await, granted(Permission::Administer));
+    assert_eq!(run_handshake(&access, presenting(&cluster_ca)).await, granted(Permission::Read));
+    assert_refused(
+        run_handshake(&access, client_tls(&cluster_ca)).await,
+        "it asks for a secret or a certificate",
+    );
     assert_refused(
         run_handshake(&access, presenting(&Authority::default())).await,
         "it does not accept the client's certificate",
@@ -121,10 +127,10 @@ async fn certificates_and_secrets_grant_permissions() {
     // With a certificate and a secret, the higher permission applies.
     let access = access.secret(Permission::Write, secret(1));
     let both = |authority: &Authority| ClientCredentials::from(presenting(authority)).secret(secret(1));
-    assert_eq!(run_handshake(&access, both(&ours)).await, may(Permission::Write));
-    assert_eq!(run_handshake(&access, both(&operators)).await, may(Permission::Administer));
-    let with_secret = |byte| ClientCredentials::from(client_tls(&ours)).secret(secret(byte));
-    assert_eq!(run_handshake(&access, with_secret(1)).await, may(Permission::Write));
+    assert_eq!(run_handshake(&access, both(&cluster_ca)).await, granted(Permission::Write));
+    assert_eq!(run_handshake(&access, both(&operators)).await, granted(Permission::Administer));
+    let with_secret = |byte| ClientCredentials::from(client_tls(&cluster_ca)).secret(secret(byte));
+    assert_eq!(run_handshake(&access, with_secret(1)).await, granted(Permission::Write));
     assert_refused(run_handshake(&access, with_secret(2)).await, "secret is none that this member knows");
 }
 
@@ -164,7 +170,7 @@ async fn reloaded_certificates_apply_to_new_connections() {
 
 #[tokio::test]
 async fn reload_on_clone_updates_derived_settings() {
-    let (ours, operators) = (Authority::default(), Authority::default());
+    let (cluster_ca, operators) = (Authority::default(), Authority::default());
     let directory = tempfile::tempdir().unwrap();
     let [certificate, key] = ["client.pem", "client-key.pem"].map(|name| directory.path().join(name));
     let save = |authority: &Authority| {
@@ -172,32 +178,32 @@ async fn reload_on_clone_updates_derived_settings() {
         std::fs::write(&certificate, certificate_pem).unwrap();
         std::fs::write(&key, key_pem).unwrap();
     };
-    let kept = listener_tls(&ours, &["127.0.0.1"]);
-    let tls = kept.clone().admit_pem(Permission::Administer, &operators.pem()).unwrap();
+    let listener_clone = listener_tls(&cluster_ca, &["127.0.0.1"]);
+    let tls = listener_clone.clone().admit_pem(Permission::Administer, &operators.pem()).unwrap();
     let access = ClientAccess::default().tls(tls);
-    save(&ours);
-    let kept_client = client_tls(&ours);
-    let client = kept_client.clone().certificate(&certificate, &key).unwrap();
+    save(&cluster_ca);
+    let client_clone = client_tls(&cluster_ca);
+    let client = client_clone.clone().certificate(&certificate, &key).unwrap();
     assert_refused(
         run_handshake(&access, client.clone()).await,
         "it does not accept the client's certificate",
     );
     save(&operators);
-    kept_client.reload().unwrap();
+    client_clone.reload().unwrap();
     assert_eq!(run_handshake(&access, client.clone()).await, (Ok(()), Some(Permission::Administer)));
     let [certificate, key] = Authority::default().issue(&["127.0.0.1"]);
-    kept.replace(&certificate, &key).unwrap();
+    listener_clone.replace(&certificate, &key).unwrap();
     assert_refused(run_handshake(&access, client).await, "another authority has signed its certificate");
 }
 
 #[tokio::test]
 async fn addition_to_clone_does_not_affect_other_clones() {
-    let (ours, operators) = (Authority::default(), Authority::default());
-    let tls = listener_tls(&ours, &["127.0.0.1"]);
+    let (cluster_ca, operators) = (Authority::default(), Authority::default());
+    let tls = listener_tls(&cluster_ca, &["127.0.0.1"]);
     let open = ClientAccess::default().tls(tls.clone());
     let tls = tls.admit_pem(Permission::Administer, &operators.pem()).unwrap();
     let closed = ClientAccess::default().tls(tls);
-    let client = client_tls(&ours);
+    let client = client_tls(&cluster_ca);
     let [certificate, key] = operators.issue(&["somebody"]);
     let operator = client.clone().certificate_pem(&certificate, &key).unwrap();
     assert_eq!(run_handshake(&closed, operator.clone()).await, (Ok(()), Some(Permission::Administer)));
@@ -207,25 +213,27 @@ async fn addition_to_clone_does_not_affect_other_clones() {
 
 #[tokio::test]
 async fn custom_listeners_can_use_tls() {
-    let ours = Authority::default();
-    let (tls, client) = (listener_tls(&ours, &["127.0.0.1"]), client_tls(&ours));
+    let cluster_ca = Authority::default();
+    let (tls, client) = (listener_tls(&cluster_ca, &["127.0.0.1"]), client_tls(&cluster_ca));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let dial = async || TcpStream::connect(address).await.unwrap();
     let accept = async || listener.accept().await.unwrap().0;
 
-    let calling = async { client.connect(dial().await, &address.into()).await.unwrap().read_u8().await };
-    let answering = async { tls.accept(accept().await).await.unwrap().0.write_u8(7).await };
-    assert_eq!(join!(calling, answering).0.unwrap(), 7);
+    let dialling = async { client.connect(dial().await, &address.into()).await.unwrap().read_u8().await };
+    let serving = async { tls.accept(accept().await).await.unwrap().0.write_u8(7).await };
+    assert_eq!(join!(dialling, serving).0.unwrap(), 7);
 
-    let browser = tls::caller(tls::authorities(&ours.pem(), "").unwrap(), None, b"http/1.1");
+    let browser = tls::caller(tls::authorities(&cluster_ca.pem(), "").unwrap(), None, b"http/1.1");
     let browser = TlsConnector::from(browser.unwrap());
-    let calling = async { browser.connect(address.ip().into(), dial().await).await.unwrap().read_u8().await };
-    let answering = async { tls.clone().accept_http(accept().await).await.unwrap().write_u8(8).await };
-    assert_eq!(join!(calling, answering).0.unwrap(), 8);
+    let dialling =
+        async { browser.connect(address.ip().into(), dial().await).await.unwrap().read_u8().await };
+    let serving = async { tls.clone().accept_http(accept().await).await.unwrap().write_u8(8).await };
+    assert_eq!(join!(dialling, serving).0.unwrap(), 8);
 
-    let calling = async { client.connect(dial().await, &address.into()).await.map(drop) };
-    let (outcome, refused) = join!(calling, async { tls.clone().accept_http(accept().await).await.is_err() });
+    let dialling = async { client.connect(dial().await, &address.into()).await.map(drop) };
+    let (outcome, refused) =
+        join!(dialling, async { tls.clone().accept_http(accept().await).await.is_err() });
     assert!(refused && outcome.unwrap_err().to_string().contains("it uses TLS for something else"));
 }
 

@@ -15,14 +15,14 @@ use crate::message::digest;
 #[derive(Debug)]
 pub(crate) struct DivergenceDetector {
     /// Number of entries between digests. 0 disables digests.
-    every: u64,
+    interval: u64,
     /// Allocated with the first digest, because most groups of a host never compute any.
     digests: Option<Box<Digests>>,
     /// Index of the last `Digest` entry. Such an entry changes no state.
     last_reported: Index,
 }
 
-/// Recent digests, by the index of the state that they describe.
+/// Recent digests, by the index of the state that they describe: this replica's own digests, and the digests that the log reports.
 #[derive(Default, Debug)]
 struct Digests {
     own: BTreeMap<Index, u64>,
@@ -35,15 +35,15 @@ struct Digests {
 const DIGESTS_MAX: usize = 64;
 
 impl DivergenceDetector {
-    /// Returns a detector that computes a digest every `every` entries, or never if `every` is 0.
-    pub(crate) const fn new(every: u64) -> Self {
-        Self { every, digests: None, last_reported: Index::ZERO }
+    /// Returns a detector that computes a digest every `interval` entries, or never if `interval` is 0.
+    pub(crate) const fn new(interval: u64) -> Self {
+        Self { interval, digests: None, last_reported: Index::ZERO }
     }
 
     /// Returns whether a digest is due after entry `index`. No digest is due after a `Digest` entry, because an idle cluster with a short
     /// interval would write digests forever. Release 0.1.0 also computes a digest there, which is never compared.
     pub(crate) const fn is_due(&self, index: Index) -> bool {
-        self.every > 0 && index.0.is_multiple_of(self.every) && index.0 != self.last_reported.0
+        self.interval > 0 && index.0.is_multiple_of(self.interval) && index.0 != self.last_reported.0
     }
 
     /// Records this replica's digest after entry `index`. `digest` is `None` if the state machine computes no digests.
@@ -72,13 +72,13 @@ impl DivergenceDetector {
         let digests = self.digests.get_or_insert_default();
         let reported = digests.reported.entry(index).or_default();
         reported.insert(entry.proposal.node, digest);
-        let same = |node: NodeId| reported.get(&node) == Some(&digest);
-        let majority = membership.quorum_holds(same);
+        let has_same_digest = |node: NodeId| reported.get(&node) == Some(&digest);
+        let has_majority = membership.quorum_holds(has_same_digest);
         if digests.reported.len() > DIGESTS_MAX {
             digests.reported.pop_first();
         }
         match digests.own.get(&index) {
-            Some(own) if majority && *own != digest => Err(Failure(format!(
+            Some(own) if has_majority && *own != digest => Err(Failure(format!(
                 "the state after entry {index} differs from that of a majority: its digest is {own:016x} here, \
                  {digest:016x} there; find out why before you restore this node from a snapshot of another"
             ))),
@@ -133,7 +133,7 @@ mod tests {
         assert_eq!(report(&mut diverged, 1, 20, 5), Ok(()));
         assert_eq!(report(&mut diverged, 1, 20, 5), Ok(()));
         assert_eq!(report(&mut diverged, 1, 30, 5), Ok(()));
-        assert_eq!(report(&mut diverged, 2, 30, 5), Ok(()), "nothing of its own to compare");
+        assert_eq!(report(&mut diverged, 2, 30, 5), Ok(()), "the replica has no digest at that index");
     }
 
     #[test]

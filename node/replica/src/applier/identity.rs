@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 
 use crate::applier::{Applier, catch_panic};
 use crate::cluster_version::ClusterVersion;
-use crate::message::given_state::GivenState;
+use crate::message::state_checksum::StateChecksum;
 use crate::origin::initial_state::{Digesting, InitialState};
 use crate::origin::{Origin, SharedOrigin};
 use crate::reply::UNIQUE_SESSION;
@@ -21,7 +21,7 @@ use crate::snapshot_header::SnapshotHeader;
 const UNIQUE_BIT: u32 = 1 << 31;
 
 /// The index of the snapshot that holds the initial state passed to the builder.
-const GIVEN_STATE_INDEX: Index = Index(1);
+const INITIAL_STATE_INDEX: Index = Index(1);
 
 impl<S: StateMachine> Applier<S> {
     /// Returns the ID of the cluster, if it is known.
@@ -31,9 +31,9 @@ impl<S: StateMachine> Applier<S> {
 
     /// Adopts the origin of the node's log. Fails if the snapshot or the state machine's persistent data belongs to another cluster.
     #[doc(hidden)]
-    pub fn share_origin(&mut self, of_log: &SharedOrigin) -> Result<(), Failure> {
-        let of_snapshot = std::mem::replace(&mut self.origin, of_log.clone());
-        if let Some(origin) = of_snapshot.get() {
+    pub fn share_origin(&mut self, log_origin: &SharedOrigin) -> Result<(), Failure> {
+        let snapshot_origin = std::mem::replace(&mut self.origin, log_origin.clone());
+        if let Some(origin) = snapshot_origin.get() {
             self.accept_origin(*origin)?;
         }
         match (self.cluster_id(), self.machine_cluster) {
@@ -63,20 +63,20 @@ impl<S: StateMachine> Applier<S> {
     }
 
     /// Adopts the origin of a snapshot. Fails if the node already has another cluster ID.
-    pub(super) fn accept_origin(&self, of_snapshot: Origin) -> Result<(), Failure> {
-        let (own, other) = (self.origin.get_or_init(|| of_snapshot).id, of_snapshot.id);
-        if own == other {
+    pub(super) fn accept_origin(&self, snapshot_origin: Origin) -> Result<(), Failure> {
+        let (log_id, snapshot_id) = (self.origin.get_or_init(|| snapshot_origin).id, snapshot_origin.id);
+        if log_id == snapshot_id {
             return Ok(());
         }
         Err(Failure(format!(
-            "the snapshot belongs to cluster ID {other}, and the log belongs to cluster ID {own}; restore this node's own snapshot, \
+            "the snapshot belongs to cluster ID {snapshot_id}, and the log belongs to cluster ID {log_id}; restore this node's own snapshot, \
              or remove the node and add it again with an empty data directory"
         )))
     }
 
     /// Updates the version and the state machine's cluster ID, because the origin may have become known since the last entry.
     #[inline]
-    pub(super) fn follow_origin(&mut self) -> Result<(), Failure> {
+    pub(super) fn sync_with_origin(&mut self) -> Result<(), Failure> {
         if !self.version.has_cluster_ids() {
             self.version = self.version_with_origin();
         }
@@ -124,7 +124,7 @@ impl<S: StateMachine> Applier<S> {
     }
 
     /// Returns whether the state machine still has the state that was passed to the builder, with no entry applied.
-    pub(crate) fn has_given_state(&self) -> bool {
+    pub(crate) fn has_initial_state(&self) -> bool {
         self.applied == Index::ZERO && !self.is_ahead()
     }
 
@@ -134,15 +134,15 @@ impl<S: StateMachine> Applier<S> {
     }
 
     /// Returns the digest of the state that was passed to the builder, and the checksum that version 0.1.1 compares.
-    pub(crate) fn given_state(
+    pub(crate) fn initial_state(
         &self,
         keeps_snapshots: bool,
-    ) -> Result<(InitialState, Option<GivenState>), Failure> {
-        let checksum = catch_panic(|| Ok(GivenState::of(self.machine.snapshot_at(0))?)).ok();
-        if checksum.is_some_and(GivenState::is_blank) {
+    ) -> Result<(InitialState, Option<StateChecksum>), Failure> {
+        let checksum = catch_panic(|| Ok(StateChecksum::of(self.machine.snapshot_at(0))?)).ok();
+        if checksum.is_some_and(StateChecksum::is_blank) {
             return Ok((InitialState::BLANK, checksum));
         }
-        let index = if keeps_snapshots { GIVEN_STATE_INDEX } else { Index::ZERO };
+        let index = if keeps_snapshots { INITIAL_STATE_INDEX } else { Index::ZERO };
         Ok((InitialState { index, content: self.content_digest()?, ..InitialState::BLANK }, checksum))
     }
 
@@ -157,7 +157,7 @@ impl<S: StateMachine> Applier<S> {
     fn content_digest(&self) -> Result<[u8; 16], Failure> {
         let mut digest = Digesting::new(());
         io::Write::write_all(&mut digest, &self.time.0.to_le_bytes())?;
-        self.sessions.store().write_to(self.time, &mut digest)?;
+        self.sessions.snapshot().write_to(self.time, &mut digest)?;
         catch_panic(|| Ok(self.machine.snapshot_at(self.version.machine).write_canonical(&mut digest)?))?;
         Ok(digest.finish())
     }

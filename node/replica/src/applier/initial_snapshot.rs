@@ -21,6 +21,6 @@ pub fn initial_version(machine: &impl StateMachine) -> ClusterVersion {
 pub fn write_initial_snapshot<S: StateMachine>(machine: &S, out: &mut dyn Write) -> io::Result<()> {
     let version = initial_version(machine);
     SnapshotHeader::new(LogTime::ZERO, version).write_to(out)?;
-    Sessions::new(&Limits::CURRENT).store().write_to(LogTime::ZERO, out)?;
+    Sessions::new(&Limits::CURRENT).snapshot().write_to(LogTime::ZERO, out)?;
     Verifier::of::<S>(version.machine).write(machine.snapshot_at(version.machine), out)
 }

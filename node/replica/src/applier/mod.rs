@@ -142,9 +142,11 @@ impl<S: StateMachine> Applier<S> {
             return Err(Failure(format!("entry {} does not follow entry {}", entry.index, self.applied)));
         }
         self.time = self.time.max(entry.time);
-        self.follow_origin()?;
+        self.sync_with_origin()?;
         match entry.kind {
-            EntryKind::Sessions if ClusterVersion::agreed_in(entry).is_some() => self.agree(entry)?,
+            EntryKind::Sessions if ClusterVersion::agreed_in(entry).is_some() => {
+                self.apply_agreement(entry)?;
+            }
             // The state machine has already persisted this entry.
             _ if self.persisted.is_some_and(|persisted| persisted >= entry.index) => {}
             EntryKind::Commands => self.apply_commands(entry, reply)?,
@@ -166,7 +168,7 @@ impl<S: StateMachine> Applier<S> {
     }
 
     /// Applies an agreement entry. Its version takes effect from the next entry on.
-    fn agree(&mut self, entry: &Entry) -> Result<(), Failure> {
+    fn apply_agreement(&mut self, entry: &Entry) -> Result<(), Failure> {
         let Some(version) = ClusterVersion::agreed_in(entry) else { return Ok(()) };
         self.supported_version.check(version, &format!("entry {}", entry.index))?;
         self.version = self.version.highest(version);
@@ -194,12 +196,12 @@ impl<S: StateMachine> Applier<S> {
         entry: &Entry,
         mut reply: impl FnMut(Reply<S::Response>),
     ) -> Result<(), Failure> {
-        let reached = Cell::new(self.at(entry, 0));
+        let current = Cell::new(self.context_at(entry, 0));
         let commands = (0..).zip(entry.commands()).map(|(offset, command)| {
-            let at = ApplyContext { offset, ..reached.get() };
-            reached.set(at);
+            let at = ApplyContext { offset, ..current.get() };
+            current.set(at);
             let command = command.map_err(|error| Failure(error.to_string()))?;
-            Ok((at, decoded(command)?))
+            Ok((at, decode_command(command)?))
         });
         let (machine, mut responded) = (&mut self.machine, 0);
         let applied = catch_panic(|| {
@@ -208,12 +210,12 @@ impl<S: StateMachine> Applier<S> {
                 reply(Reply::Answer(response));
             })
         });
-        applied.map_err(|failure| failed(reached.get(), &failure.0))?;
+        applied.map_err(|failure| apply_failure(current.get(), &failure.0))?;
         if responded == entry.count {
             return Ok(());
         }
         let cause = format!("the state machine gave {responded} responses to {} commands", entry.count);
-        Err(failed(reached.get(), &cause))
+        Err(apply_failure(current.get(), &cause))
     }
 
     fn apply_sessions(
@@ -222,26 +224,26 @@ impl<S: StateMachine> Applier<S> {
         mut reply: impl FnMut(Reply<S::Response>),
     ) -> Result<(), Failure> {
         for (offset, command) in (0..).zip(entry.commands()) {
-            let at = self.at(entry, offset);
-            let command = command.map_err(|error| failed(at, &error.to_string()))?;
+            let at = self.context_at(entry, offset);
+            let command = command.map_err(|error| apply_failure(at, &error.to_string()))?;
             let response = self.apply_in_session(entry, at, command);
-            reply(Reply::Session(response.map_err(|failure| failed(at, &failure.0))?));
+            reply(Reply::Session(response.map_err(|failure| apply_failure(at, &failure.0))?));
         }
         Ok(())
     }
 
-    fn at(&self, entry: &Entry, offset: u32) -> ApplyContext {
+    fn context_at(&self, entry: &Entry, offset: u32) -> ApplyContext {
         ApplyContext { index: entry.index, offset, time: self.time }
     }
 
     /// Applies 1 command of a session, and returns its response.
     fn apply_command(&mut self, at: ApplyContext, command: Bytes) -> Result<S::Response, Failure> {
-        let (machine, mut given) = (&mut self.machine, None);
+        let (machine, mut only_response) = (&mut self.machine, None);
         catch_panic(|| {
-            let command = decoded(command)?;
-            machine.apply_batch(std::iter::once(Ok((at, command))), |response| given = Some(response))
+            let command = decode_command(command)?;
+            machine.apply_batch(std::iter::once(Ok((at, command))), |response| only_response = Some(response))
         })?;
-        given.ok_or_else(|| Failure("the state machine returned no response".to_owned()))
+        only_response.ok_or_else(|| Failure("the state machine returned no response".to_owned()))
     }
 
     /// Applies a session request. A command is applied once, and every retry gets the same response.
@@ -303,7 +305,7 @@ impl<S: StateMachine> Applier<S> {
         let state = catch_panic(|| Ok(self.machine.snapshot_at(self.version.machine)))?;
         let header = self.snapshot_header();
         let verifier = verification::Verifier::of::<S>(self.version.machine);
-        Ok(PointInTime { mark, header, sessions: self.sessions.store(), state, verifier })
+        Ok(PointInTime { mark, header, sessions: self.sessions.snapshot(), state, verifier })
     }
 
     /// Restores a snapshot. A persistent state machine that has already reached the snapshot's index keeps its state.
@@ -327,16 +329,16 @@ impl<S: StateMachine> Applier<S> {
         Ok(())
     }
 
-    /// Restores the header, the sessions and the state. `is_own` says whether the snapshot's origin is that of this cluster.
+    /// Restores the header, the sessions and the state. `is_own_cluster` says whether the snapshot's origin is that of this cluster.
     fn read_snapshot(
         &mut self,
         mark: SnapshotMark,
         from: &mut dyn Read,
-        is_own: bool,
+        is_own_cluster: bool,
     ) -> Result<(), Failure> {
         let SnapshotHeader { time, version, origin, has_sessions } = SnapshotHeader::read_from(from)?;
         self.supported_version.check(version, "the snapshot")?;
-        origin.filter(|_| is_own).map_or(Ok(()), |origin| self.accept_origin(origin))?;
+        origin.filter(|_| is_own_cluster).map_or(Ok(()), |origin| self.accept_origin(origin))?;
         let limits = &Limits::CURRENT;
         let sessions = if has_sessions { Sessions::restore(limits, from)? } else { Sessions::new(limits) };
         self.version = version;
@@ -381,12 +383,12 @@ pub fn catch_panic<T>(work: impl FnOnce() -> Result<T, Failure>) -> Result<T, Fa
 }
 
 /// Decodes a command from the log.
-fn decoded<C: Payload>(command: Bytes) -> Result<C, Failure> {
+fn decode_command<C: Payload>(command: Bytes) -> Result<C, Failure> {
     let problem = "its bytes are no command of this state machine, so another version of it wrote them";
     C::decode(command).map_err(|error| Failure(format!("{problem} ({error})")))
 }
 
-fn failed(at: ApplyContext, cause: &str) -> Failure {
+fn apply_failure(at: ApplyContext, cause: &str) -> Failure {
     Failure(format!(
         "entry {} command {} could not be applied: {cause}; the node stops here at every start, until its state machine can apply the command",
         at.index, at.offset

@@ -126,7 +126,7 @@ impl Sessions {
     /// Closes a session, if it exists.
     pub(crate) fn close(&mut self, id: SessionId, now: LogTime) {
         self.expire(now);
-        self.end(id);
+        self.remove(id);
     }
 
     /// Looks up a command, extends its session's timeout, and drops the responses below `acknowledged`.
@@ -145,9 +145,9 @@ impl Sessions {
         self.by_expiry.insert((session.expires_at, id));
         if acknowledged > session.acknowledged {
             session.acknowledged = acknowledged;
-            let kept = session.responses.split_off(&acknowledged);
-            let forgotten = std::mem::replace(&mut session.responses, kept);
-            self.responses_bytes -= forgotten.values().map(CachedResponse::cost_bytes).sum::<usize>();
+            let unacknowledged = session.responses.split_off(&acknowledged);
+            let dropped = std::mem::replace(&mut session.responses, unacknowledged);
+            self.responses_bytes -= dropped.values().map(CachedResponse::cost_bytes).sum::<usize>();
         }
         if sequence < session.acknowledged {
             return Lookup::Acknowledged;
@@ -181,17 +181,17 @@ impl Sessions {
         while let Some((expires_at, id)) = self.by_expiry.first().copied()
             && expires_at < now
         {
-            self.end(id);
+            self.remove(id);
         }
     }
 
-    /// Evicts the session that would expire first, except `spared`. Returns whether there was such a session.
-    fn evict_first(&mut self, spared: Option<SessionId>) -> bool {
-        let first = self.by_expiry.iter().map(|(_, id)| *id).find(|id| Some(*id) != spared);
-        first.is_some_and(|id| self.end(id))
+    /// Evicts the session that would expire first, except `except`. Returns whether there was such a session.
+    fn evict_first(&mut self, except: Option<SessionId>) -> bool {
+        let first = self.by_expiry.iter().map(|(_, id)| *id).find(|id| Some(*id) != except);
+        first.is_some_and(|id| self.remove(id))
     }
 
-    fn end(&mut self, id: SessionId) -> bool {
+    fn remove(&mut self, id: SessionId) -> bool {
         let Some(session) = self.table.remove(&id) else { return false };
         self.by_expiry.remove(&(session.expires_at, id));
         self.responses_bytes -= session.responses.values().map(CachedResponse::cost_bytes).sum::<usize>();

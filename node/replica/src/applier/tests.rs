@@ -45,7 +45,7 @@ fn applier() -> Applier<Sum> {
     Applier::new(Sum::default(), voters(&[1]))
 }
 
-fn written<S: StateMachine>(applier: &Applier<S>) -> (SnapshotMark, Vec<u8>) {
+fn write_snapshot<S: StateMachine>(applier: &Applier<S>) -> (SnapshotMark, Vec<u8>) {
     let (point, mut bytes) = (applier.snapshot().unwrap(), Vec::new());
     let mark = point.mark.clone();
     point.write_to(&mut bytes).unwrap();
@@ -54,18 +54,18 @@ fn written<S: StateMachine>(applier: &Applier<S>) -> (SnapshotMark, Vec<u8>) {
 
 #[test]
 fn log_time_older_entries_and_restore_keeps_maximum() {
-    let mut one = applier();
+    let mut original = applier();
     let mut responses = Vec::new();
-    one.apply(&entry(1, 50, &[1, 2]), |reply| responses.push(reply)).unwrap();
-    one.apply(&entry(2, 20, &[3]), |reply| responses.push(reply)).unwrap();
+    original.apply(&entry(1, 50, &[1, 2]), |reply| responses.push(reply)).unwrap();
+    original.apply(&entry(2, 20, &[3]), |reply| responses.push(reply)).unwrap();
     assert_eq!(responses, [1, 3, 6].map(Reply::Answer));
-    let (mark, bytes) = written(&one);
-    let mut two = applier();
-    two.restore(mark.clone(), &mut &bytes[..]).unwrap();
-    assert_eq!((two.applied(), mark.generation), (Index(2), Generation::new(3, NodeId(1))));
-    two.apply(&entry(3, 10, &[4]), |reply| responses.push(reply)).unwrap();
+    let (mark, bytes) = write_snapshot(&original);
+    let mut restored = applier();
+    restored.restore(mark.clone(), &mut &bytes[..]).unwrap();
+    assert_eq!((restored.applied(), mark.generation), (Index(2), Generation::new(3, NodeId(1))));
+    restored.apply(&entry(3, 10, &[4]), |reply| responses.push(reply)).unwrap();
     assert_eq!(responses, [1, 3, 6, 10].map(Reply::Answer));
-    assert!(two.machine().1.iter().all(|time| *time == 50));
+    assert!(restored.machine().1.iter().all(|time| *time == 50));
 }
 
 #[test]
@@ -122,34 +122,34 @@ fn replies<S: StateMachine>(applier: &mut Applier<S>, entry: &Entry) -> Vec<Resu
 
 #[test]
 fn session_retry_after_restore_returns_cached_response() {
-    let mut one = applier();
-    let opened = replies(&mut one, &in_session(1, 10, &[(SessionOp::Open { idle_max_ms: 100 }, 0)]));
+    let mut original = applier();
+    let opened = replies(&mut original, &in_session(1, 10, &[(SessionOp::Open { idle_max_ms: 100 }, 0)]));
     let session = SessionId { index: Index(1), offset: 0 };
     assert_eq!(opened, [Ok(SessionAnswer::Opened(session))]);
     let command = |sequence| SessionOp::Command { session, sequence, acknowledged: 1 };
     let twice = [(command(1), 5), (command(2), 7), (command(1), 5)];
-    let first = replies(&mut one, &in_session(2, 20, &twice));
+    let first = replies(&mut original, &in_session(2, 20, &twice));
     assert_eq!(first[0], first[2]);
-    assert_eq!(one.machine().0, 12);
+    assert_eq!(original.machine().0, 12);
 
-    let (mark, bytes) = written(&one);
-    let mut two = applier();
-    two.restore(mark, &mut &bytes[..]).unwrap();
+    let (mark, bytes) = write_snapshot(&original);
+    let mut restored = applier();
+    restored.restore(mark, &mut &bytes[..]).unwrap();
     let again = in_session(3, 30, &twice);
-    assert_eq!(replies(&mut two, &again), first);
-    assert_eq!(replies(&mut one, &again), first);
-    assert_eq!((one.machine().0, two.machine().0), (12, 12));
+    assert_eq!(replies(&mut restored, &again), first);
+    assert_eq!(replies(&mut original, &again), first);
+    assert_eq!((original.machine().0, restored.machine().0), (12, 12));
 
     let late = in_session(4, 131, &twice[..1]);
-    assert_eq!(replies(&mut one, &late), [Err(Error::SessionExpired { session })]);
-    assert_eq!(one.machine().0, 12, "the command is not applied again");
+    assert_eq!(replies(&mut original, &late), [Err(Error::SessionExpired { session })]);
+    assert_eq!(original.machine().0, 12, "the command is not applied again");
 }
 
 /// A balance. A command withdraws its amount, or returns an error if the balance is too low. Command 0 refills the balance.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Balance {
-    left: u64,
-    asked: u64,
+    remaining: u64,
+    applied_count: u64,
 }
 
 impl StateMachine for Balance {
@@ -157,9 +157,10 @@ impl StateMachine for Balance {
     type Response = Result<u64, String>;
 
     fn apply(&mut self, _: ApplyContext, take: u64) -> Result<u64, String> {
-        self.asked += 1;
-        self.left = if take == 0 { 100 } else { self.left.checked_sub(take).ok_or("it holds less")? };
-        Ok(self.left)
+        self.applied_count += 1;
+        self.remaining =
+            if take == 0 { 100 } else { self.remaining.checked_sub(take).ok_or("insufficient balance")? };
+        Ok(self.remaining)
     }
 
     snapshot_with_serde!();
@@ -169,21 +170,21 @@ impl StateMachine for Balance {
 #[test]
 fn session_retry_of_error_response_returns_cached_error() {
     let balance = || Applier::new(Balance::default(), voters(&[1]));
-    let mut one = balance();
-    replies(&mut one, &in_session(1, 0, &[(SessionOp::Open { idle_max_ms: 100 }, 0)]));
+    let mut original = balance();
+    replies(&mut original, &in_session(1, 0, &[(SessionOp::Open { idle_max_ms: 100 }, 0)]));
     let session = SessionId { index: Index(1), offset: 0 };
     let command = |sequence| SessionOp::Command { session, sequence, acknowledged: 1 };
-    let first = replies(&mut one, &in_session(2, 0, &[(command(1), 7), (command(2), 0)]));
+    let first = replies(&mut original, &in_session(2, 0, &[(command(1), 7), (command(2), 0)]));
     let Ok(SessionAnswer::Answered(error)) = &first[0] else { panic!("{first:?}") };
     let error = <Result<u64, String>>::decode(error.clone());
-    assert_eq!(error, Ok(Err("it holds less".to_owned())));
+    assert_eq!(error, Ok(Err("insufficient balance".to_owned())));
 
-    let (mark, bytes) = written(&one);
-    let mut two = balance();
-    two.restore(mark, &mut &bytes[..]).unwrap();
-    for applier in [&mut one, &mut two] {
+    let (mark, bytes) = write_snapshot(&original);
+    let mut restored = balance();
+    restored.restore(mark, &mut &bytes[..]).unwrap();
+    for applier in [&mut original, &mut restored] {
         assert_eq!(replies(applier, &in_session(3, 0, &[(command(1), 7)])), first[..1]);
-        assert_eq!((applier.machine().left, applier.machine().asked), (100, 2));
+        assert_eq!((applier.machine().remaining, applier.machine().applied_count), (100, 2));
     }
 }
 
@@ -212,7 +213,7 @@ impl StateMachine for Persistent {
     type Snapshot = SerdeSnapshot<u64>;
 
     fn apply(&mut self, _: ApplyContext, _: u64) -> u64 {
-        unreachable!("it takes batches")
+        unreachable!("the applier calls `apply_batch`")
     }
 
     fn apply_batch(
@@ -249,8 +250,8 @@ impl StateMachine for Persistent {
 
 #[test]
 fn apply_persisted_entries_are_skipped() {
-    let kept = Persistent { upto: Index(2), sum: 3, ..Persistent::default() };
-    let mut applier = Applier::new(kept, voters(&[1]));
+    let machine = Persistent { upto: Index(2), sum: 3, ..Persistent::default() };
+    let mut applier = Applier::new(machine, voters(&[1]));
     let mut responses = Vec::new();
     for (index, commands) in [(1, &[1][..]), (2, &[2]), (3, &[4, 8])] {
         applier.apply(&entry(index, 0, commands), |reply| responses.push(reply)).unwrap();
@@ -267,10 +268,10 @@ fn apply_persisted_entries_are_skipped() {
 fn restore_already_persisted_index_keeps_state() {
     let mut writer = Applier::new(Persistent::default(), voters(&[1]));
     (1..=3).for_each(|index| writer.apply(&entry(index, 0, &[index]), drop).unwrap());
-    let (mark, bytes) = written(&writer);
+    let (mark, bytes) = write_snapshot(&writer);
     for (upto, expected) in [(5, 100), (3, 100), (2, 6)] {
-        let kept = Persistent { upto: Index(upto), sum: 100, ..Persistent::default() };
-        let mut reader = Applier::new(kept, voters(&[1]));
+        let machine = Persistent { upto: Index(upto), sum: 100, ..Persistent::default() };
+        let mut reader = Applier::new(machine, voters(&[1]));
         reader.restore(mark.clone(), &mut &bytes[..]).unwrap();
         assert_eq!((reader.machine().sum, reader.applied()), (expected, Index(3)));
     }
@@ -278,8 +279,8 @@ fn restore_already_persisted_index_keeps_state() {
 
 #[test]
 fn apply_missing_responses_fails() {
-    let kept = Persistent { omits_responses: true, ..Persistent::default() };
-    let mut applier = Applier::new(kept, voters(&[1]));
+    let machine = Persistent { omits_responses: true, ..Persistent::default() };
+    let mut applier = Applier::new(machine, voters(&[1]));
     let failure = applier.apply(&entry(1, 0, &[1, 2]), drop).unwrap_err();
     assert!(failure.0.contains("0 responses to 2 commands"), "{failure}");
 }
@@ -288,10 +289,10 @@ fn apply_missing_responses_fails() {
 fn snapshot_expired_session_is_omitted() {
     let mut applier = applier();
     applier.apply(&entry(1, 10, &[1]), drop).unwrap();
-    let without = written(&applier).1.len();
+    let without = write_snapshot(&applier).1.len();
     replies(&mut applier, &in_session(2, 10, &[(SessionOp::Open { idle_max_ms: 100 }, 0)]));
     applier.apply(&entry(3, 110, &[]), drop).unwrap();
-    assert!(written(&applier).1.len() > without, "it may still be used at this very moment");
+    assert!(write_snapshot(&applier).1.len() > without, "a session is still valid at its expiry time");
     applier.apply(&entry(4, 111, &[]), drop).unwrap();
-    assert_eq!(written(&applier).1.len(), without);
+    assert_eq!(write_snapshot(&applier).1.len(), without);
 }

@@ -44,7 +44,7 @@ impl Verifier {
 
     fn read(self, from: &mut dyn Read) -> io::Result<()> {
         catch_panic(|| (self.read)(self.version, from)).map_err(|Failure(cause)| {
-            let problem = "what the state machine wrote cannot be restored";
+            let problem = "the snapshot that the state machine wrote cannot be restored";
             io::Error::other(format!("{problem}: {cause}; fix its snapshot() or restore()"))
         })
     }

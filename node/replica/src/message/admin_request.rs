@@ -96,7 +96,7 @@ impl AdminRequest {
             built.map(|built| built.with_member_info_of(to))
         };
         let message = |error: MembershipError| error.to_string();
-        let known = |node: &NodeId, remedy| {
+        let require_member = |node: &NodeId, remedy| {
             let unknown = || format!("node {node} is no member; {remedy}");
             to.contains(*node).then_some(()).ok_or_else(unknown)
         };
@@ -104,28 +104,29 @@ impl AdminRequest {
             Self::AddLearner { node, address } => {
                 if to.is_voter(*node) {
                     return Err(format!(
-                        "node {node} is a voter already; remove it first, if it is to lose its vote"
+                        "node {node} is a voter already; to make it a learner, remove it first"
                     ));
                 }
                 let grown = build(to.voters(), &[to.learners(), &[*node]].concat()).map_err(message)?;
                 grown.with_address(*node, address).map_err(message)?
             }
             Self::Promote { node } => {
-                known(node, "add it first")?;
+                require_member(node, "add it first")?;
                 build(&[to.voters(), &[*node]].concat(), to.learners()).map_err(message)?
             }
             Self::Remove { node } => {
-                known(node, "there is nothing to remove")?;
-                let without =
-                    |of: &[NodeId]| of.iter().copied().filter(|other| other != node).collect::<Vec<_>>();
+                require_member(node, "there is nothing to remove")?;
+                let without = |nodes: &[NodeId]| {
+                    nodes.iter().copied().filter(|other| other != node).collect::<Vec<_>>()
+                };
                 build(&without(to.voters()), &without(to.learners())).map_err(message)?
             }
             Self::SetAddress { node, address } => {
-                known(node, "add it first")?;
+                require_member(node, "add it first")?;
                 to.clone().with_address(*node, address).map_err(message)?
             }
             Self::Readmit { node, .. } if !to.contains(*node) => {
-                return known(node, "add it first").map(|()| None);
+                return require_member(node, "add it first").map(|()| None);
             }
             Self::Readmit { node, lost, .. } if to.store(*node) != Some(*lost) => to.clone(),
             Self::Readmit { node, store, .. } => {
@@ -162,7 +163,7 @@ impl AdminRequest {
     }
 
     pub(crate) fn encode(&self, out: &mut BytesMut) {
-        let (kind, node, text) = match self {
+        let (kind, node, payload) = match self {
             Self::AddLearner { node, address } => (ADD_LEARNER, *node, Bytes::from(address.clone())),
             Self::Promote { node } => (PROMOTE, *node, Bytes::new()),
             Self::Remove { node } => (REMOVE, *node, Bytes::new()),
@@ -172,38 +173,40 @@ impl AdminRequest {
             }
             Self::Replace { membership } => (REPLACE, NodeId::default(), membership.encode()),
             Self::Transfer { to } => {
-                let named: &'static [u8] = if to.is_some() { b"1" } else { b"" };
-                (TRANSFER, to.unwrap_or_default(), Bytes::from_static(named))
+                let has_target: &'static [u8] = if to.is_some() { b"1" } else { b"" };
+                (TRANSFER, to.unwrap_or_default(), Bytes::from_static(has_target))
             }
         };
         out.put_u8(kind);
         out.put_u64_le(node.0);
-        out.put_slice(&text);
+        out.put_slice(&payload);
     }
 
     pub(crate) fn decode(mut from: Bytes) -> Result<Self, MessageError> {
         let (kind, node) = (from.try_get_u8()?, NodeId(from.try_get_u64_le()?));
-        let text = || String::from_utf8(from.to_vec()).map_err(|_| MessageError("an address is no text"));
+        let address =
+            || String::from_utf8(from.to_vec()).map_err(|_| MessageError("an address is not UTF-8"));
         let request = match kind {
-            ADD_LEARNER => Self::AddLearner { node, address: text()? },
+            ADD_LEARNER => Self::AddLearner { node, address: address()? },
             PROMOTE => Self::Promote { node },
             REMOVE => Self::Remove { node },
-            SET_ADDRESS => Self::SetAddress { node, address: text()? },
+            SET_ADDRESS => Self::SetAddress { node, address: address()? },
             REPLACE => {
                 let membership = Membership::decode(&from).map_err(|_| MessageError("not a membership"))?;
                 Self::Replace { membership }
             }
             READMIT => {
-                let mut disks = from.clone();
-                let (lost, store) = (StoreId(disks.try_get_u128_le()?), StoreId(disks.try_get_u128_le()?));
+                let mut stores = from.clone();
+                let (lost, store) = (StoreId(stores.try_get_u128_le()?), StoreId(stores.try_get_u128_le()?));
                 Self::Readmit { node, lost, store }
             }
             TRANSFER => Self::Transfer { to: (!from.is_empty()).then_some(node) },
             _ => return Err(MessageError("an unknown admin request")),
         };
-        let mut again = BytesMut::new();
-        request.encode(&mut again);
-        let rest = &again[9..];
+        // Encoding the request again detects trailing bytes. The kind and the node take the first 9 bytes.
+        let mut reencoded = BytesMut::new();
+        request.encode(&mut reencoded);
+        let rest = &reencoded[9..];
         if rest == from { Ok(request) } else { Err(MessageError("bytes are left over")) }
     }
 }
@@ -239,8 +242,8 @@ pub(crate) fn check_addresses(changed: &Membership, before: &Membership) -> Resu
         else {
             continue;
         };
-        let there = |other: &NodeId| *other != node && changed.address(*other) == Some(address);
-        if let Some(other) = changed.members().find(there) {
+        let has_same_address = |other: &NodeId| *other != node && changed.address(*other) == Some(address);
+        if let Some(other) = changed.members().find(has_same_address) {
             return Err(duplicate_address(node, other, address));
         }
     }
@@ -256,8 +259,8 @@ fn duplicate_address(node: NodeId, other: NodeId, address: &str) -> String {
 
 /// Returns the same members and addresses without their store IDs.
 pub fn without_stores(members: &Membership) -> Membership {
-    members.members().fold(members.clone(), |described, node| {
-        described.clone().with_store(node, StoreId::default()).unwrap_or(described)
+    members.members().fold(members.clone(), |stripped, node| {
+        stripped.clone().with_store(node, StoreId::default()).unwrap_or(stripped)
     })
 }
 
@@ -275,36 +278,36 @@ mod tests {
 
     #[test]
     fn apply_each_request_yields_expected_membership() {
-        let now = members(&[1, 2], &[3]).with_address(NodeId(2), "b").unwrap();
+        let current = members(&[1, 2], &[3]).with_address(NodeId(2), "b").unwrap();
         let (node, address) = (NodeId(4), "d".to_owned());
-        let made = |request: AdminRequest| request.apply(&now).map(Option::unwrap);
-        let added = made(AdminRequest::AddLearner { node, address }).unwrap();
+        let apply = |request: AdminRequest| request.apply(&current).map(Option::unwrap);
+        let added = apply(AdminRequest::AddLearner { node, address }).unwrap();
         assert_eq!(
             (added.learners(), added.address(node), added.address(NodeId(2))),
             (&ids(&[3, 4])[..], Some("d"), Some("b"))
         );
-        let promoted = made(AdminRequest::Promote { node: NodeId(3) }).unwrap();
+        let promoted = apply(AdminRequest::Promote { node: NodeId(3) }).unwrap();
         assert!(promoted.has_same_members(&members(&[1, 2, 3], &[])));
-        let removed = made(AdminRequest::Remove { node: NodeId(2) }).unwrap();
+        let removed = apply(AdminRequest::Remove { node: NodeId(2) }).unwrap();
         assert!(removed.has_same_members(&members(&[1], &[3])) && removed.address(NodeId(2)).is_none());
-        let moved = made(AdminRequest::SetAddress { node: NodeId(3), address: "c".to_owned() }).unwrap();
+        let moved = apply(AdminRequest::SetAddress { node: NodeId(3), address: "c".to_owned() }).unwrap();
         assert_eq!((moved.address(NodeId(3)), moved.address(NodeId(2))), (Some("c"), Some("b")));
-        let now = now.clone().with_store(NodeId(2), StoreId(8)).unwrap();
-        let looked_up_before = now.clone().with_store(NodeId(2), StoreId(7)).unwrap();
-        assert_eq!(AdminRequest::Replace { membership: looked_up_before }.apply(&now), Ok(Some(now.clone())));
+        let current = current.clone().with_store(NodeId(2), StoreId(8)).unwrap();
+        let stale = current.clone().with_store(NodeId(2), StoreId(7)).unwrap();
+        assert_eq!(AdminRequest::Replace { membership: stale }.apply(&current), Ok(Some(current.clone())));
         let of_non_members =
             [AdminRequest::Promote { node }, AdminRequest::SetAddress { node, address: "d".to_owned() }];
         assert!(
-            of_non_members.into_iter().all(|request| made(request).unwrap_err().contains("add it first"))
+            of_non_members.into_iter().all(|request| apply(request).unwrap_err().contains("add it first"))
         );
-        assert!(made(AdminRequest::AddLearner { node: NodeId(1), address: String::new() }).is_err());
-        assert_eq!(AdminRequest::Transfer { to: None }.apply(&now), Ok(None));
+        assert!(apply(AdminRequest::AddLearner { node: NodeId(1), address: String::new() }).is_err());
+        assert_eq!(AdminRequest::Transfer { to: None }.apply(&current), Ok(None));
     }
 
     #[test]
     fn apply_duplicate_address_is_rejected() {
-        let now = members(&[1, 2], &[3]).with_address(NodeId(2), "b").unwrap();
-        let refused = |request: AdminRequest| request.apply(&now).unwrap_err();
+        let current = members(&[1, 2], &[3]).with_address(NodeId(2), "b").unwrap();
+        let refused = |request: AdminRequest| request.apply(&current).unwrap_err();
         let added = refused(AdminRequest::AddLearner { node: NodeId(4), address: "b".to_owned() });
         assert!(added.contains("node 2 is found at b; give node 4 the address"), "{added}");
         assert!(
@@ -313,9 +316,13 @@ mod tests {
         let both = members(&[1, 2, 3], &[]).with_address(NodeId(1), "b").unwrap();
         assert!(refused(AdminRequest::Replace { membership: both }).contains("give node 1"));
         // Duplicate addresses that an earlier release accepted can be corrected, and do not block other changes.
-        let alike = now.with_address(NodeId(3), "b").unwrap();
-        assert!(AdminRequest::SetAddress { node: NodeId(3), address: "c".to_owned() }.apply(&alike).is_ok());
-        assert!(AdminRequest::Promote { node: NodeId(3) }.apply(&alike).is_ok());
+        let with_duplicate = current.with_address(NodeId(3), "b").unwrap();
+        assert!(
+            AdminRequest::SetAddress { node: NodeId(3), address: "c".to_owned() }
+                .apply(&with_duplicate)
+                .is_ok()
+        );
+        assert!(AdminRequest::Promote { node: NodeId(3) }.apply(&with_duplicate).is_ok());
     }
 
     /// Until the demotion is committed, no member may count the promises of the damaged store or the messages of the new store.
@@ -332,11 +339,11 @@ mod tests {
         let second = readmitted(&first);
         assert!(second.has_same_members(&first) && second.returns(node));
         assert_eq!(second.store(node), Some(new));
-        let again = AdminRequest::Promote { node }.apply(&second).unwrap().unwrap();
-        assert!(again.has_same_members(&before) && !again.returns(node));
-        assert_eq!(readmitted(&again), again, "asked late, it changes nothing");
-        let later = again.clone().with_store(node, StoreId(9)).unwrap();
-        assert_eq!(readmitted(&later), later, "nor does it for a disk after that");
+        let reencoded = AdminRequest::Promote { node }.apply(&second).unwrap().unwrap();
+        assert!(reencoded.has_same_members(&before) && !reencoded.returns(node));
+        assert_eq!(readmitted(&reencoded), reencoded, "a repeated request changes nothing");
+        let later = reencoded.clone().with_store(node, StoreId(9)).unwrap();
+        assert_eq!(readmitted(&later), later, "a stale request does not replace a later store");
     }
 
     #[test]

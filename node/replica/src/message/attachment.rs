@@ -10,7 +10,8 @@ const RUN_HEAD_BYTES: usize = 6;
 /// The payload of a peer message: entries, a snapshot chunk, or nothing.
 ///
 /// A single entry, which is the usual case, keeps its header separate, so its body is never copied. Several entries are encoded as
-/// [runs](record::run), like in the log. Each run follows its length (`u32`) and the number of entries after its first entry (`u16`).
+/// [runs](record::run), like in the log: a full record, then a delta record for each further entry.
+/// Each run follows its length (`u32`) and the number of entries after its first entry (`u16`).
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Attachment {
     header: Option<[u8; record::HEADER_BYTES]>,
@@ -29,17 +30,17 @@ impl Attachment {
         while let Some(first) = entries.next() {
             let start = out.len();
             out.put_bytes(0, RUN_HEAD_BYTES);
-            let further = run::encode(first, &mut entries, usize::MAX, out);
+            let extra_entries = run::encode(first, &mut entries, usize::MAX, out);
             let bytes = out.len() - start - RUN_HEAD_BYTES;
             let mut head = &mut out[start..];
             head.put_u32_le(bytes as u32);
-            head.put_u16_le(further);
+            head.put_u16_le(extra_entries);
         }
         out.split().freeze().into()
     }
 
     /// Returns received entries whose first header arrived separately.
-    pub(crate) const fn behind(header: [u8; record::HEADER_BYTES], bytes: Bytes) -> Self {
+    pub(crate) const fn with_header(header: [u8; record::HEADER_BYTES], bytes: Bytes) -> Self {
         Self { header: Some(header), bytes }
     }
 
@@ -71,8 +72,8 @@ impl Attachment {
             out.push(record::decode_behind(&header, &mut self.bytes)?);
         }
         while !self.bytes.is_empty() {
-            let (run, further) = take_run(&mut self.bytes)?;
-            for entry in Run::decode(&run, further)?.each(|body| run.slice_ref(body)) {
+            let (run, extra_entries) = take_run(&mut self.bytes)?;
+            for entry in Run::decode(&run, extra_entries)?.each(|body| run.slice_ref(body)) {
                 out.push(entry?);
             }
         }
@@ -97,8 +98,8 @@ fn take_run(bytes: &mut Bytes) -> Result<(Bytes, u16), RecordError> {
     if bytes.len() < RUN_HEAD_BYTES {
         return short(bytes.len(), RUN_HEAD_BYTES);
     }
-    let (len, further) = (bytes.get_u32_le() as usize, bytes.get_u16_le());
-    if bytes.len() < len { short(bytes.len(), len) } else { Ok((bytes.split_to(len), further)) }
+    let (len, extra_entries) = (bytes.get_u32_le() as usize, bytes.get_u16_le());
+    if bytes.len() < len { short(bytes.len(), len) } else { Ok((bytes.split_to(len), extra_entries)) }
 }
 
 #[cfg(test)]
@@ -127,10 +128,14 @@ mod tests {
         let sent = Attachment::of_many(entries.iter(), &mut BytesMut::new());
         assert_eq!(read(sent.clone()).as_deref(), Ok(&entries[..]));
         let mut expected = Vec::new();
-        for (of_generation, further) in [(&entries[..3], 2), (&entries[3..], 1)] {
-            let (mut run, mut behind) = (Vec::new(), of_generation[1..].iter().peekable());
-            assert_eq!(run::encode(&of_generation[0], &mut behind, usize::MAX, &mut run), further);
-            expected.extend([(run.len() as u32).to_le_bytes().to_vec(), further.to_le_bytes().to_vec(), run]);
+        for (of_generation, extra_entries) in [(&entries[..3], 2), (&entries[3..], 1)] {
+            let (mut run, mut rest) = (Vec::new(), of_generation[1..].iter().peekable());
+            assert_eq!(run::encode(&of_generation[0], &mut rest, usize::MAX, &mut run), extra_entries);
+            expected.extend([
+                (run.len() as u32).to_le_bytes().to_vec(),
+                extra_entries.to_le_bytes().to_vec(),
+                run,
+            ]);
         }
         let bytes = sent.into_bytes();
         assert_eq!(bytes, expected.concat());

@@ -10,16 +10,16 @@ use crate::message::peer_message::PeerMessage;
 ///
 /// The simulator uses it for recordings. The wording may change in any release.
 pub fn describe<M: Message>(frame: Frame) -> (String, Option<RangeInclusive<Index>>) {
-    let (message, attachment) = match PeerMessage::<M>::open(frame) {
+    let (message, attachment) = match PeerMessage::<M>::from_frame(frame) {
         Ok((_, message, attachment)) => (message, attachment),
         Err(error) => return (format!("no message: {}", error.0), None),
     };
     match message {
         PeerMessage::Engine(message) => {
             let mut entries = Vec::new();
-            let whole = attachment.entries(&mut entries).is_ok();
-            let ends = entries.first().zip(entries.last()).filter(|_| whole);
-            (format!("{message:?}"), ends.map(|(first, last)| first.index..=last.index))
+            let is_complete = attachment.entries(&mut entries).is_ok();
+            let bounds = entries.first().zip(entries.last()).filter(|_| is_complete);
+            (format!("{message:?}"), bounds.map(|(first, last)| first.index..=last.index))
         }
         other => (format!("{other:?}"), None),
     }

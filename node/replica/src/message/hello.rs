@@ -30,7 +30,7 @@ impl Hello {
     }
 
     /// Decodes a hello, or returns `None` for an empty attachment. Later releases may append bytes.
-    pub(crate) fn of(attachment: Attachment) -> Result<Option<Self>, TryGetError> {
+    pub(crate) fn decode(attachment: Attachment) -> Result<Option<Self>, TryGetError> {
         let from = &mut attachment.into_bytes();
         let Ok(flags) = from.try_get_u8() else { return Ok(None) };
         let (origin, initial) = (get_option(from, Origin::decode)?, get_option(from, InitialState::decode)?);
@@ -54,8 +54,8 @@ mod tests {
             bytes,
             [&[2, 1][..], &[1; 16], &[0, 1], &9_u64.to_le_bytes(), &[2; 16], &[3; 16]].concat()
         );
-        assert_eq!(Hello::of(bytes.clone().into()), Ok(Some(hello)));
-        assert_eq!(Hello::of(Attachment::default()), Ok(None));
-        assert!((1..bytes.len()).all(|len| Hello::of(bytes.slice(..len).into()).is_err()));
+        assert_eq!(Hello::decode(bytes.clone().into()), Ok(Some(hello)));
+        assert_eq!(Hello::decode(Attachment::default()), Ok(None));
+        assert!((1..bytes.len()).all(|len| Hello::decode(bytes.slice(..len).into()).is_err()));
     }
 }

@@ -4,6 +4,6 @@ pub(crate) mod admin_request;
 pub(crate) mod attachment;
 pub(crate) mod description;
 pub(crate) mod digest;
-pub(crate) mod given_state;
 pub(crate) mod hello;
 pub(crate) mod peer_message;
+pub(crate) mod state_checksum;

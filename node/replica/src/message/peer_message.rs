@@ -13,13 +13,13 @@ use consensus_api::{
 use crate::cluster_version::ClusterVersion;
 use crate::message::admin_request::{AdminOutcome, AdminRequest};
 use crate::message::attachment::Attachment;
-use crate::message::given_state::GivenState;
 pub(crate) use crate::message::peer_message::clocks::{ClockMessage, ClockReading};
 pub(crate) use crate::message::peer_message::verdict::StoreVerdict;
+use crate::message::state_checksum::StateChecksum;
 
 /// Flag in the first byte of a frame's head: the head ends with the first entry's header, and the frame's body begins with that entry's
 /// body.
-const HEADER_APART: u8 = 0x80;
+const SEPARATE_HEADER: u8 = 0x80;
 
 /// A message between nodes. A frame's head begins with the message kind (1 byte) and the sender's store ID. A member's message is accepted
 /// only from the store that the membership records for the member.
@@ -34,7 +34,7 @@ pub(crate) enum PeerMessage<M> {
     /// Requests a read index from the leader. With `lease`, the leader may use its lease.
     Read { incarnation: Incarnation, id: ReadId, lease: bool },
     /// The response to a `Read`. `index` is `None` if the read was rejected.
-    ReadAnswer { incarnation: Incarnation, id: ReadId, index: Option<Index> },
+    ReadResponse { incarnation: Incarnation, id: ReadId, index: Option<Index> },
     /// A clock query or its response.
     Clocks(ClockMessage),
     /// An admin request for the leader of `generation`. No other node may accept it.
@@ -44,7 +44,7 @@ pub(crate) enum PeerMessage<M> {
     /// A chunk of a snapshot of `total` bytes.
     Chunk { mark: SnapshotMark, total: u64, offset: u64 },
     /// Acknowledges the snapshot at `index` up to `offset`. `offset` equals the total length once the snapshot is installed.
-    ChunkTaken { index: Index, offset: u64 },
+    ChunkAck { index: Index, offset: u64 },
     /// The leader asks a follower to send its newest snapshot to `to`, if that snapshot reaches index `least`.
     SnapshotDelegated { to: NodeId, least: Index },
     /// A follower reports the progress of a delegated snapshot transfer to `to`.
@@ -61,7 +61,7 @@ pub(crate) enum PeerMessage<M> {
     /// unknown. Release 0.1.0 reads this message as a verdict for another store, and drops it.
     Version { version: ClusterVersion, asks: bool, schema: u32 },
     /// The checksum of the sender's initial state. Release 0.1.0 reads this message as a verdict for another store, and drops it.
-    GivenState(GivenState),
+    StateChecksum(StateChecksum),
     /// Durable states of the store `of`, in the body. For the sender's own store, they are its history. For another store, the body is the
     /// highest state that the sender has seen.
     DurableStates { of: StoreId },
@@ -124,9 +124,9 @@ impl<M: Message> PeerMessage<M> {
             | Self::AdminRequest { .. }
             | Self::AdminRequestEnded { .. }
             | Self::Read { .. }
-            | Self::ReadAnswer { .. }
+            | Self::ReadResponse { .. }
             | Self::Clocks(_)
-            | Self::ChunkTaken { .. }
+            | Self::ChunkAck { .. }
             | Self::SnapshotDelegated { .. }
             | Self::SnapshotProgress { .. }
             | Self::StoreQuery
@@ -136,7 +136,7 @@ impl<M: Message> PeerMessage<M> {
             | Self::MembersWanted
             | Self::Members(_)
             | Self::PayloadSchema(_)
-            | Self::GivenState(_)
+            | Self::StateChecksum(_)
             | Self::DurableStates { .. }
             | Self::Version { .. } => Lane::Control,
         }
@@ -154,16 +154,16 @@ impl<M: Message> PeerMessage<M> {
             Self::Forward { .. } => 2,
             Self::ForwardRefused { .. } => 3,
             Self::Read { .. } => 4,
-            Self::ReadAnswer { .. } => 5,
+            Self::ReadResponse { .. } => 5,
             Self::Chunk { .. } => 6,
-            Self::ChunkTaken { .. } => 7,
+            Self::ChunkAck { .. } => 7,
             Self::Clocks(message) => message.kind(),
             Self::AdminRequest { .. } => 8,
             Self::AdminRequestEnded { .. } => 9,
             Self::StoreQuery => 10,
             Self::StoreVerdict { .. }
             | Self::Version { .. }
-            | Self::GivenState(_)
+            | Self::StateChecksum(_)
             | Self::Hello
             | Self::DurableStates { .. } => 11,
             Self::SnapshotDelegated { .. } => 12,
@@ -176,8 +176,8 @@ impl<M: Message> PeerMessage<M> {
     }
 
     /// Encodes this message and its attachment as a frame from `store`. `out` is a scratch buffer.
-    pub(crate) fn seal(&self, store: StoreId, attachment: Attachment, out: &mut BytesMut) -> Frame {
-        out.put_u8(self.kind() | if attachment.has_header() { HEADER_APART } else { 0 });
+    pub(crate) fn to_frame(&self, store: StoreId, attachment: Attachment, out: &mut BytesMut) -> Frame {
+        out.put_u8(self.kind() | if attachment.has_header() { SEPARATE_HEADER } else { 0 });
         out.put_u128_le(store.0);
         self.encode(out);
         let body = attachment.split(out);
@@ -200,7 +200,7 @@ impl<M: Message> PeerMessage<M> {
                 out.put_u64_le(id.0);
                 out.put_u8(u8::from(*lease));
             }
-            Self::ReadAnswer { incarnation, id, index } => {
+            Self::ReadResponse { incarnation, id, index } => {
                 out.put_u64_le(incarnation.0);
                 out.put_u64_le(id.0);
                 out.put_u8(u8::from(index.is_some()));
@@ -213,7 +213,7 @@ impl<M: Message> PeerMessage<M> {
                 mark.generation.encode(out);
                 out.put_slice(&mark.membership.encode());
             }
-            Self::ChunkTaken { index, offset } => {
+            Self::ChunkAck { index, offset } => {
                 out.put_u64_le(index.0);
                 out.put_u64_le(*offset);
             }
@@ -246,24 +246,26 @@ impl<M: Message> PeerMessage<M> {
                 verdict::put(out, *verdict);
             }
             Self::Hello => version::put_hello(out),
-            Self::GivenState(state) => version::put_state(out, *state),
+            Self::StateChecksum(state) => version::put_state(out, *state),
             Self::DurableStates { of } => version::put_store(out, *of),
             Self::Version { version, asks, schema } => version::put(out, *version, *asks, *schema),
         }
     }
 
     /// Decodes a frame into the sender's store ID, the message and its attachment.
-    pub(crate) fn open(Frame { mut head, body }: Frame) -> Result<(StoreId, Self, Attachment), MessageError> {
+    pub(crate) fn from_frame(
+        Frame { mut head, body }: Frame,
+    ) -> Result<(StoreId, Self, Attachment), MessageError> {
         let kind = head.try_get_u8()?;
         let store = StoreId(head.try_get_u128_le()?);
-        if kind & HEADER_APART == 0 {
+        if kind & SEPARATE_HEADER == 0 {
             return Ok((store, Self::decode(kind, head)?, body.into()));
         }
         let header = *head.last_chunk().ok_or(MessageError("the header of its entry is cut short"))?;
         head.truncate(head.len() - header.len());
-        match Self::decode(kind & !HEADER_APART, head)? {
+        match Self::decode(kind & !SEPARATE_HEADER, head)? {
             message @ (Self::Engine(_) | Self::Forward { .. }) => {
-                Ok((store, message, Attachment::behind(header, body)))
+                Ok((store, message, Attachment::with_header(header, body)))
             }
             _ => Err(MessageError("this kind of message has no entries")),
         }
@@ -285,7 +287,7 @@ impl<M: Message> PeerMessage<M> {
                 },
             },
             4 => clocks::get_read(from)?,
-            5 => clocks::get_read_answer(from)?,
+            5 => clocks::get_read_response(from)?,
             6 => {
                 let (total, offset) = (from.try_get_u64_le()?, from.try_get_u64_le()?);
                 let (index, generation) = (Index(from.try_get_u64_le()?), Generation::decode(from)?);
@@ -296,7 +298,7 @@ impl<M: Message> PeerMessage<M> {
                     offset,
                 });
             }
-            7 => Self::ChunkTaken { index: Index(from.try_get_u64_le()?), offset: from.try_get_u64_le()? },
+            7 => Self::ChunkAck { index: Index(from.try_get_u64_le()?), offset: from.try_get_u64_le()? },
             8 => {
                 let (generation, incarnation) =
                     (Generation::decode(from)?, Incarnation(from.try_get_u64_le()?));
@@ -315,7 +317,7 @@ impl<M: Message> PeerMessage<M> {
             10 => Self::StoreQuery,
             11 => match StoreId(from.try_get_u128_le()?) {
                 version::VERSION_MARK => version::get(from)?,
-                version::GIVEN_STATE_MARK => version::get_state(from)?,
+                version::STATE_CHECKSUM_MARK => version::get_state(from)?,
                 version::DURABLE_STATES_MARK => version::get_store(from)?,
                 version::HELLO_MARK => version::get_hello(from)?,
                 asked => Self::StoreVerdict { asked, verdict: verdict::get(from)? },

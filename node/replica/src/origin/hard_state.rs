@@ -24,7 +24,7 @@ pub struct StoredOrigin {
     pub shared: SharedOrigin,
     is_written: bool,
     /// The engine's latest hard state, kept until the origin is written, because that write must include it.
-    of_engine: Option<Box<Bytes>>,
+    engine_state: Option<Box<Bytes>>,
 }
 
 impl StoredOrigin {
@@ -34,9 +34,9 @@ impl StoredOrigin {
             |_| StartError::Log { node, problem: "the cluster ID in its hard state is cut short".to_owned() };
         Ok(match take_origin(summary).map_err(cut_short)? {
             Some(origin) => {
-                Self { shared: SharedOrigin::new(origin.into()), is_written: true, of_engine: None }
+                Self { shared: SharedOrigin::new(origin.into()), is_written: true, engine_state: None }
             }
-            None => Self { of_engine: summary.hard_state.clone().map(Box::new), ..Self::default() },
+            None => Self { engine_state: summary.hard_state.clone().map(Box::new), ..Self::default() },
         })
     }
 
@@ -48,7 +48,7 @@ impl StoredOrigin {
     pub(crate) fn next_write(&mut self) -> Option<Op> {
         let origin = self.shared.get().filter(|_| !self.is_written)?;
         self.is_written = true;
-        Some(Op::HardState(wrap(origin, self.of_engine.take().as_deref())))
+        Some(Op::HardState(wrap(origin, self.engine_state.take().as_deref())))
     }
 
     /// Adds the origin to each hard state of the engine in `batch`.
@@ -57,7 +57,7 @@ impl StoredOrigin {
             (Op::HardState(state), _) if state.starts_with(MAGIC) => Op::HardState(state),
             (Op::HardState(state), Some(origin)) => Op::HardState(wrap(origin, Some(&state))),
             (Op::HardState(state), None) => {
-                self.of_engine = Some(Box::new(state.clone()));
+                self.engine_state = Some(Box::new(state.clone()));
                 Op::HardState(state)
             }
             (op, _) => op,
@@ -67,12 +67,12 @@ impl StoredOrigin {
 }
 
 /// Returns the hard state that holds `origin` and the engine's hard state, in the format that the module describes.
-fn wrap(origin: &Origin, of_engine: Option<&Bytes>) -> Bytes {
+fn wrap(origin: &Origin, engine_state: Option<&Bytes>) -> Bytes {
     let mut out = BytesMut::from(&MAGIC[..]);
     origin.encode(&mut out);
-    out.put_u8(of_engine.is_some().into());
-    out.put_slice(of_engine.map_or(&[], |state| state));
-    // A storage keeps each group's hard state in memory, so avoid spare capacity.
+    out.put_u8(engine_state.is_some().into());
+    out.put_slice(engine_state.map_or(&[], |state| state));
+    // A storage keeps each group's hard state in memory, so avoid unused capacity.
     Bytes::copy_from_slice(&out)
 }
 
@@ -136,10 +136,10 @@ mod tests {
 
     #[test]
     fn recover_truncated_hard_state_fails() {
-        let whole = wrap(&ORIGIN, None);
-        for len in MAGIC.len()..whole.len() {
+        let complete = wrap(&ORIGIN, None);
+        for len in MAGIC.len()..complete.len() {
             let mut summary = LogSummary::default();
-            summary.replay(&Op::HardState(whole.slice(..len)));
+            summary.replay(&Op::HardState(complete.slice(..len)));
             assert!(StoredOrigin::recover(&mut summary, NodeId(1)).is_err(), "{len}");
         }
     }

@@ -45,21 +45,24 @@ impl InitialState {
 }
 
 /// Computes the digest of the bytes that are written to it, or read through it from `R`.
-pub(crate) struct Digesting<R = ()>(Sha256, R);
+pub(crate) struct Digesting<R = ()> {
+    sha: Sha256,
+    reader: R,
+}
 
 impl<R> Digesting<R> {
     pub(crate) fn new(from: R) -> Self {
-        Self(Sha256::new(), from)
+        Self { sha: Sha256::new(), reader: from }
     }
 
     pub(crate) fn finish(self) -> [u8; 16] {
-        truncated(self.0)
+        truncated(self.sha)
     }
 }
 
 impl Write for Digesting {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.update(bytes);
+        self.sha.update(bytes);
         Ok(bytes.len())
     }
 
@@ -70,8 +73,8 @@ impl Write for Digesting {
 
 impl<R: Read> Read for Digesting<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let read = self.1.read(into)?;
-        self.0.update(&into[..read]);
+        let read = self.reader.read(into)?;
+        self.sha.update(&into[..read]);
         Ok(read)
     }
 }

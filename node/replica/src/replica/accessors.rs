@@ -130,17 +130,17 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Returns the likely reason why this node has just lost the leadership of generation `led`.
     pub fn why_leadership_ended(&self, now: Time, led: Generation) -> &'static str {
-        let silence_max = self.cx.config.election_timeout_min / 2;
-        let another_leads = self.cx.engine_status.generation > led;
+        let disk_timeout = self.cx.config.election_timeout_min / 2;
+        let has_newer_generation = self.cx.engine_status.generation > led;
         if !self.engine.membership().is_voter(self.cx.identity.node) {
             "it lost its vote"
-        } else if another_leads && self.log.disk_space.is_full() {
+        } else if has_newer_generation && self.log.disk_space.is_full() {
             "its disk is full, and it transferred leadership"
-        } else if another_leads && now <= self.members.admin.transfer_deadline {
+        } else if has_newer_generation && now <= self.members.admin.transfer_deadline {
             "it transferred leadership"
-        } else if another_leads {
+        } else if has_newer_generation {
             "it saw a higher term or ballot"
-        } else if self.log.writes.is_writing() && now.since(self.log.last_disk_progress) >= silence_max {
+        } else if self.log.writes.is_writing() && now.since(self.log.last_disk_progress) >= disk_timeout {
             "its disk does not answer"
         } else {
             "it lost contact with a quorum"

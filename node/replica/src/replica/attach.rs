@@ -26,22 +26,26 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         applier.set_initial_members(self.committed_members());
         self.set_machine_version(applier.supported_version().machine);
         self.version_agreed(applier.cluster_version());
-        let is_alone = self.engine().membership().voters() == [node];
-        let has_given_state = applier.has_given_state() && !applier.has_stored_cluster_id();
-        let given = match has_given_state.then(|| applier.given_state(keeps_snapshots)) {
+        let is_only_voter = self.engine().membership().voters() == [node];
+        // The state that was passed to the builder needs a digest only if no snapshot, entry or earlier start has replaced or checked it.
+        let has_initial_state = applier.has_initial_state() && !applier.has_stored_cluster_id();
+        let initial = match has_initial_state.then(|| applier.initial_state(keeps_snapshots)) {
             Some(Ok((state, checksum))) => {
-                self.set_given_state(&state, checksum);
+                self.set_initial_state(&state, checksum);
                 Some(state)
             }
-            Some(Err(failure)) if keeps_snapshots && is_alone && self.is_bootstrapping() => {
+            // The only voter has to save the state as a snapshot during this start, so report the failure now.
+            Some(Err(failure)) if keeps_snapshots && is_only_voter && self.is_bootstrapping() => {
                 return Err(StartError::Log { node, problem: initial_state_error(&failure.0) });
             }
             Some(Err(_)) => Some(InitialState::UNWRITABLE),
             None => None,
         };
         if self.is_bootstrapping() {
-            self.bootstrap_with(given.or_else(|| (!is_alone).then(|| applier.restored_state())));
-        } else if keeps_snapshots && given.is_none_or(|state| state.index > Index::ZERO) {
+            // Initial members compare their states, also a state that was restored from a backup. The only voter compares nothing.
+            self.bootstrap_with(initial.or_else(|| (!is_only_voter).then(|| applier.restored_state())));
+        } else if keeps_snapshots && initial.is_none_or(|state| state.index > Index::ZERO) {
+            // The state may hold data that no entry contains, so a new member may need a snapshot instead of entry 1.
             self.guard_first_entry(applier.machine().applied().unwrap_or_default());
         }
         Ok(())

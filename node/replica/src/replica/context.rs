@@ -131,7 +131,7 @@ impl Context {
         if self.scratch.capacity() < HEAD_BYTES {
             self.scratch.reserve(HEADS_BYTES);
         }
-        let frame = message.seal(self.identity.store, attachment, &mut self.scratch);
+        let frame = message.to_frame(self.identity.store, attachment, &mut self.scratch);
         self.frames.push(OutgoingFrame { to, lane: message.lane(), frame, forwards });
     }
 
@@ -159,12 +159,19 @@ pub(crate) mod tests {
     use super::*;
     use crate::fixtures::identity;
 
-    const CAN: Capabilities =
+    const CAPABILITIES: Capabilities =
         Capabilities { leader: true, leadership_transfer: true, membership_change: true, holes: false };
 
     /// Returns the context of node 1 in a cluster that node `leader` leads.
     pub(crate) fn context(leader: u64) -> Context {
-        Context::new(identity(), StoredOrigin::default(), Arc::default(), CAN, led_by(leader, 1), Time::ZERO)
+        Context::new(
+            identity(),
+            StoredOrigin::default(),
+            Arc::default(),
+            CAPABILITIES,
+            led_by(leader, 1),
+            Time::ZERO,
+        )
     }
 
     fn led_by(leader: u64, term: u64) -> EngineStatus {
@@ -180,6 +187,6 @@ pub(crate) mod tests {
         assert!(cx.leads_in(of_node_1(3)) && cx.has_led(of_node_1(3)));
         cx.set_engine_status(led_by(2, 4));
         assert!(!cx.leads_in(of_node_1(3)) && cx.has_led(of_node_1(3)));
-        assert!(!cx.has_led(of_node_1(2)), "before this incarnation led, another may have");
+        assert!(!cx.has_led(of_node_1(2)), "an earlier incarnation may have led term 2");
     }
 }

@@ -32,7 +32,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             if !self.buffers.sent.is_empty() {
                 let mut sent = std::mem::take(&mut self.buffers.sent);
                 let last = self.cx.engine_status.last;
-                sent.iter().for_each(|sent| self.apply.retention.sent(self.cx.now, sent, last));
+                sent.iter().for_each(|sent| self.apply.retention.record_sent(self.cx.now, sent, last));
                 self.step_engine(Event::Sent(&sent));
                 sent.clear();
                 self.buffers.sent = sent;
@@ -69,10 +69,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         self.log.commit = self.log.commit.max(self.effects.committed);
         self.requests.take_limits(&self.effects, self.log.commit);
-        self.execute_each(|effects| &mut effects.proposals, |it, (id, end)| it.proposal_outcome(id, end));
+        self.execute_each(
+            |effects| &mut effects.proposals,
+            |replica, (id, end)| replica.proposal_outcome(id, end),
+        );
         self.execute_each(
             |effects| &mut effects.reads,
-            |it, (id, index)| it.requests.read_ended(id, index, &mut it.cx),
+            |replica, (id, index)| replica.requests.read_ended(id, index, &mut replica.cx),
         );
         self.execute_each(|effects| &mut effects.sends, Self::send);
         self.execute_each(|effects| &mut effects.snapshots_needed, Self::provide_snapshot);
@@ -91,15 +94,15 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if kind(&mut self.effects).is_empty() {
             return;
         }
-        let mut all = std::mem::take(kind(&mut self.effects));
-        all.drain(..).for_each(|effect| execute(self, effect));
-        *kind(&mut self.effects) = all;
+        let mut pending = std::mem::take(kind(&mut self.effects));
+        pending.drain(..).for_each(|effect| execute(self, effect));
+        *kind(&mut self.effects) = pending;
     }
 
     /// Installs a snapshot from a peer, which replaces all entries up to its index.
     #[cold]
     fn install_snapshot(&mut self, mark: SnapshotMark) {
-        self.members.learn(self.cx.now, mark.index, mark.membership.clone());
+        self.members.record_membership(self.cx.now, mark.index, mark.membership.clone());
         // The snapshot may contain proposals of its generation or an earlier generation. Those never appear as entries.
         self.requests.proposals.end_covered_by_snapshot(mark.generation);
         self.log.commit = self.log.commit.max(mark.index);
@@ -112,7 +115,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     fn proposal_outcome(&mut self, proposal: ProposalId, outcome: Outcome) {
         if AdminRequests::is_admin_request(proposal) {
             self.members.change_ended(proposal, outcome, self.engine.membership(), &mut self.cx);
-        } else if self.requests.proposals.are_ours(proposal) {
+        } else if self.requests.proposals.is_own_proposal(proposal) {
             self.requests.proposal_ended(proposal.sequence, outcome, &self.cx);
         } else if matches!(outcome, Outcome::Refused(_)) {
             forwarding::refuse(proposal, ForwardRefusal::NotLeader, &mut self.cx);
@@ -122,15 +125,18 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Sends an engine message with the entries that it names. Starts a disk read instead if the entries are not cached.
     fn send(&mut self, outgoing: Outgoing<E::Message>) {
         let to = outgoing.to;
-        let own = to == self.cx.identity.node;
-        debug_assert!(!own || outgoing.entries.is_some(), "an engine sends itself only what its log holds");
+        let is_to_self = to == self.cx.identity.node;
+        debug_assert!(
+            !is_to_self || outgoing.entries.is_some(),
+            "an engine sends itself only messages with entries"
+        );
         let Some(range) = outgoing.entries else { return self.send_or_hold(outgoing) };
         let Block { first, last, attachment } = match self.log.blocks.fill(to, range, &self.log.cache) {
             Ok(block) => block,
             Err(load) => return self.cx.actions.extend(load.map(Action::Load)),
         };
         let bytes = attachment.len();
-        if own {
+        if is_to_self {
             self.buffers.own_entries.push(OwnEntries { message: outgoing.message, attachment });
         } else if self.members.lacks_handshake(to, self.engine.membership(), &self.cx) {
             self.members.query_store(to, &mut self.cx);

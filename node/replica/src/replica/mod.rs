@@ -127,7 +127,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.log.writes.durable(seq);
         self.log.last_disk_progress = now;
         self.release_held();
-        self.transfers.durable(seq, self.log.commit, &mut self.cx);
+        self.transfers.mark_durable(seq, self.log.commit, &mut self.cx);
         self.step(Event::Durable(seq));
     }
 
@@ -145,7 +145,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         (self.cx.now, self.cx.wall) = (now, wall);
         debug_assert!(
-            !self.members.is_steady() || self.members.have_no_work(self.engine.membership(), &self.cx),
+            !self.members.is_steady() || self.members.has_no_work(self.engine.membership(), &self.cx),
             "steady members have no work"
         );
         self.maintain_members(Self::continue_bootstrap);
@@ -163,10 +163,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             self.advance_as_member(now);
         }
         self.maintain_members(Self::run_admin_requests);
-        if self.requests.proposals.has_late(now) {
+        if self.requests.proposals.has_expired(now) {
             self.requests.proposals.expire(now);
         }
-        if !self.requests.reads.have_no_work() {
+        if !self.requests.reads.has_no_work() {
             self.end_reads();
         }
         if self.out.write.is_none() {
@@ -189,7 +189,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             self.handle_full_disk();
         }
         self.maintain_members(Self::check_removal);
-        if self.requests.proposals.has_late(now) {
+        if self.requests.proposals.has_expired(now) {
             self.requests.proposals.expire_unproposed(now);
         }
         if self.cx.activity == Activity::Awake {
@@ -199,13 +199,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 self.propose_queued();
             }
         }
-        if !self.requests.reads.have_no_work() {
+        if !self.requests.reads.has_no_work() {
             self.begin_reads();
         }
-        if !self.transfers.are_none() {
+        if !self.transfers.is_empty() {
             self.retry_transfers();
         }
-        if self.apply.retention.kept_behind.is_some() {
+        if self.apply.retention.retained_behind.is_some() {
             self.trim_log(None);
         }
         self.apply.complete_snapshot_waiters(&mut self.cx);
@@ -230,7 +230,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if mutated("node/read-before-applied") {
             applied = Index(u64::MAX);
         }
-        self.requests.reads.ready(applied, &mut self.out.reads);
+        self.requests.reads.take_ready(applied, &mut self.out.reads);
     }
 
     /// Sets whether [`advance`](Self::advance) holds back an [unsent commit index](Self::has_news), so that the next entries can carry it.

@@ -24,7 +24,12 @@ pub(crate) struct PerIncarnation<T>(BTreeMap<NodeId, VecDeque<(Incarnation, T)>>
 impl<T: Default> PerIncarnation<T> {
     /// Returns the value for an incarnation, inserting the default if needed, and marks it as most recently used. Evicts nodes that are not
     /// members once the number of nodes reaches the maximum cluster size.
-    pub(crate) fn of(&mut self, node: NodeId, incarnation: Incarnation, members: &Membership) -> &mut T {
+    pub(crate) fn get_or_insert(
+        &mut self,
+        node: NodeId,
+        incarnation: Incarnation,
+        members: &Membership,
+    ) -> &mut T {
         if self.0.len() >= Membership::MEMBERS_MAX && !self.0.contains_key(&node) {
             self.0.retain(|known, _| members.contains(*known));
         }
@@ -60,21 +65,21 @@ mod tests {
     fn many_incarnations_evict_least_recently_used() {
         let mut values = PerIncarnation::<u64>::default();
         for incarnation in 1..=1000 {
-            *values.of(NodeId(1), Incarnation(incarnation), &no_members()) = incarnation;
+            *values.get_or_insert(NodeId(1), Incarnation(incarnation), &no_members()) = incarnation;
             // Another node keeps sending, and is not evicted.
-            *values.of(NodeId(2), Incarnation(7), &no_members()) += 1;
+            *values.get_or_insert(NodeId(2), Incarnation(7), &no_members()) += 1;
         }
         assert_eq!(values.count(), INCARNATIONS_MAX + 1);
         let oldest = 1001 - INCARNATIONS_MAX as u64;
-        assert_eq!(*values.of(NodeId(1), Incarnation(oldest), &no_members()), oldest);
-        assert_eq!(*values.of(NodeId(2), Incarnation(7), &no_members()), 1000);
+        assert_eq!(*values.get_or_insert(NodeId(1), Incarnation(oldest), &no_members()), oldest);
+        assert_eq!(*values.get_or_insert(NodeId(2), Incarnation(7), &no_members()), 1000);
         // The incarnation that was just used is now the most recent.
-        *values.of(NodeId(1), Incarnation(5000), &no_members()) = 5000;
-        assert_eq!(*values.of(NodeId(1), Incarnation(oldest), &no_members()), oldest);
+        *values.get_or_insert(NodeId(1), Incarnation(5000), &no_members()) = 5000;
+        assert_eq!(*values.get_or_insert(NodeId(1), Incarnation(oldest), &no_members()), oldest);
         assert_eq!(
-            *values.of(NodeId(1), Incarnation(oldest + 1), &no_members()),
+            *values.get_or_insert(NodeId(1), Incarnation(oldest + 1), &no_members()),
             0,
-            "it was the least recently used"
+            "the least recently used incarnation was evicted"
         );
     }
 
@@ -82,9 +87,13 @@ mod tests {
     fn many_nodes_evict_only_non_members() {
         let members = Membership::of_voters([NodeId(1), NodeId(2)]).unwrap();
         let mut values = PerIncarnation::<u64>::default();
-        *values.of(NodeId(1), Incarnation(1), &members) = 1;
-        (3..=5000).for_each(|node| *values.of(NodeId(node), Incarnation(1), &members) = node);
+        *values.get_or_insert(NodeId(1), Incarnation(1), &members) = 1;
+        (3..=5000).for_each(|node| *values.get_or_insert(NodeId(node), Incarnation(1), &members) = node);
         assert!(values.count() <= Membership::MEMBERS_MAX, "{}", values.count());
-        assert_eq!(*values.of(NodeId(1), Incarnation(1), &members), 1, "a member is not forgotten");
+        assert_eq!(
+            *values.get_or_insert(NodeId(1), Incarnation(1), &members),
+            1,
+            "a member is not forgotten"
+        );
     }
 }

@@ -23,7 +23,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         {
             let Some(leader) = self.requests.forwarding.leader(&self.cx) else { return };
             let generation = self.cx.engine_status.generation;
-            if E::CAPABILITIES.leader && self.requests.proposals.waits_for_earlier(generation) {
+            if E::CAPABILITIES.leader && self.requests.proposals.has_earlier_in_flight(generation) {
                 return;
             }
             let log_time = self.log_clock.log_time(self.cx.now);

@@ -63,7 +63,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             && self.requests.is_idle()
             && self.has_applied_all()
             && self.stopped.is_none()
-            && self.transfers.are_none()
+            && self.transfers.is_empty()
             && self.log.blocks.is_idle()
             && !self.log.disk_space.is_full()
             && (self.members.is_steady() || self.members.is_settled())
@@ -77,7 +77,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns the frame head of this leader's heartbeat for the member `to`.
     pub fn heartbeat(&self, to: NodeId) -> Option<Bytes> {
         let message = PeerMessage::Engine(self.engine.heartbeat(to)?);
-        let frame = message.seal(self.cx.identity.store, Attachment::default(), &mut bytes::BytesMut::new());
+        let frame =
+            message.to_frame(self.cx.identity.store, Attachment::default(), &mut bytes::BytesMut::new());
         Some(Bytes::copy_from_slice(&frame.head))
     }
 
@@ -85,7 +86,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub fn handle_leader_heartbeat(&mut self, now: Time, from: NodeId, head: Bytes) {
         self.cx.now = now;
         let sent = self.cx.frames.len();
-        self.frame(from, Frame { head, body: Bytes::new() });
+        self.handle_frame(from, Frame { head, body: Bytes::new() });
         self.cx.frames.truncate(sent);
         self.rollback.resend_history(from);
     }

@@ -58,7 +58,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let setup =
             Setup { node, founders: initial_members.clone(), now, seed, timing, flow, options: engine };
         let origin = StoredOrigin::recover(&mut summary, node)?;
-        begin_behind_snapshot(&mut summary, snapshot.as_ref(), &mut effects);
+        begin_after_snapshot(&mut summary, snapshot.as_ref(), &mut effects);
         // The snapshot of a backup has no store IDs. The bootstrap records them in the log at the same index.
         let snapshot = snapshot.map(|mark| match &summary.snapshot {
             Some(logged) if logged.index == mark.index && mark.generation == Generation::ZERO => {
@@ -70,7 +70,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let bootstrap = bootstrap.filter(|_| origin.get().is_none()).map(Box::new);
         match &bootstrap {
             Some(bootstrap) => summary = bootstrap.summary().clone(),
-            None => begin(&mut summary, &initial_members, &mut effects),
+            None => write_initial_members(&mut summary, &initial_members, &mut effects),
         }
         warn_of_other_members(&summary, &initial_members, &mut warnings);
         let (marked, restored) = check_snapshot(identity.node, &summary, snapshot.as_ref())?;
@@ -116,7 +116,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 }
 
 /// Writes the initial membership at index 0 of a new log. From then on the log is the source of the membership.
-fn begin<M>(summary: &mut LogSummary, initial_members: &Membership, effects: &mut Effects<M>) {
+fn write_initial_members<M>(
+    summary: &mut LogSummary,
+    initial_members: &Membership,
+    effects: &mut Effects<M>,
+) {
     if summary.snapshot.is_none() {
         let mark = SnapshotMark { membership: initial_members.clone(), ..SnapshotMark::default() };
         effects.write(Op::SnapshotMark(mark.clone()));
@@ -125,7 +129,7 @@ fn begin<M>(summary: &mut LogSummary, initial_members: &Membership, effects: &mu
 }
 
 /// Starts an empty log after the snapshot of an initial state. This repairs a crash between writing that snapshot and writing the log.
-fn begin_behind_snapshot<M>(
+fn begin_after_snapshot<M>(
     summary: &mut LogSummary,
     snapshot: Option<&SnapshotMark>,
     effects: &mut Effects<M>,

@@ -65,7 +65,7 @@ impl History {
     }
 
     /// Extends the history to include `state`.
-    fn assert(&mut self, state: DurableState) {
+    fn extend(&mut self, state: DurableState) {
         if state > self.recovered {
             self.first = if self.first > self.recovered { self.first.min(state) } else { state };
             self.last = self.last.max(state);
@@ -92,7 +92,7 @@ impl RollbackGuard {
     }
 
     /// Handles a new connection to `peer`, which may have restarted.
-    pub(crate) fn connected(&mut self, peer: NodeId, cx: &mut Context) {
+    pub(crate) fn peer_connected(&mut self, peer: NodeId, cx: &mut Context) {
         self.resend_history(peer);
         if let Some(known) = self.peers.get(&peer).filter(|known| known.seen != DurableState::default()) {
             send_states(peer, known.store, &[known.seen], cx);
@@ -106,7 +106,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub(super) fn record_assertion(&mut self, to: NodeId, message: &E::Message) {
         let Some(history) = &mut self.rollback.history else { return };
         if let Some(state) = message.asserts() {
-            history.assert(state);
+            history.extend(state);
         }
         let proposes = matches!(self.cx.engine_status.role, Role::Leader | Role::Peer);
         let is_due = self.rollback.peers.get(&to).is_none_or(|peer| {
@@ -124,7 +124,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     #[inline]
     pub(super) fn witness(&mut self, from: NodeId, store: StoreId, message: &E::Message) -> bool {
         let now = self.cx.now;
-        let peer = self.witnessed(from, store);
+        let peer = self.peer_with_store(from, store);
         if now < peer.suspected_until {
             let seen = peer.seen;
             send_states(from, store, &[seen], &mut self.cx);
@@ -143,7 +143,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             return self.cx.warn(format!("node {from} sent an invalid history of its disk"));
         };
         let suspected_until = self.cx.now + self.cx.config.election_timeout_max * SUSPICION_TIMEOUTS;
-        let peer = self.witnessed(from, store);
+        let peer = self.peer_with_store(from, store);
         if (History { recovered, first, last }).explains(peer.seen) {
             (peer.seen, peer.suspected_until) = (peer.seen.max(last), Time::ZERO);
         } else {
@@ -167,7 +167,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         // No vote or acknowledgement may be sent from now on.
         self.cx.frames.clear();
         self.log.writes.drop_held();
-        self.stop(rolled_back(self.cx.identity.node, history.recovered, witness, seen));
+        self.stop(rollback_cause(self.cx.identity.node, history.recovered, witness, seen));
     }
 
     /// Sends this node's history to `to`, after extending it to the durable commit index.
@@ -176,7 +176,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let Some(history) = &mut self.rollback.history else { return };
         // Entries that are committed and durable are never truncated.
         let commit = self.log.durable_commit();
-        history.assert(DurableState::new(history.recovered.max(history.last).generation, commit));
+        history.extend(DurableState::new(history.recovered.max(history.last).generation, commit));
         let states = [history.recovered, history.first, history.last];
         send_states(to, self.cx.identity.store, &states, &mut self.cx);
         // A host has too many groups to add a message for each heartbeat.
@@ -189,7 +189,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Returns the record of `node`, and resets it if the node sends from another store than before.
     #[inline]
-    fn witnessed(&mut self, node: NodeId, store: StoreId) -> &mut Peer {
+    fn peer_with_store(&mut self, node: NodeId, store: StoreId) -> &mut Peer {
         let peer = self.rollback_peer(node);
         if peer.store != store {
             (peer.store, peer.seen, peer.suspected_until) = (store, DurableState::default(), Time::ZERO);
@@ -229,7 +229,7 @@ fn decode_states<const N: usize>(mut body: Bytes) -> Option<[DurableState; N]> {
 }
 
 /// Returns the stop cause for a node whose disk was rolled back.
-fn rolled_back(node: NodeId, recovered: DurableState, witness: NodeId, seen: DurableState) -> String {
+fn rollback_cause(node: NodeId, recovered: DurableState, witness: NodeId, seen: DurableState) -> String {
     let describe = |DurableState { generation, index }| match index {
         Index::ZERO | Index(u64::MAX) => format!("term or ballot {}", generation.round),
         index => format!("entry {index} in term or ballot {}", generation.round),

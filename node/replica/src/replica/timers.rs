@@ -12,8 +12,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     #[inline]
     pub(crate) fn tick_at(&self) -> Time {
         let Self { cx, engine, members, .. } = self;
-        let may_act = members.is_steady() || members.may_act(engine.membership(), cx);
-        if may_act && cx.activity != Activity::Quiescent { engine.deadline() } else { Time::MAX }
+        let may_tick = members.is_steady() || members.may_tick(engine.membership(), cx);
+        if may_tick && cx.activity != Activity::Quiescent { engine.deadline() } else { Time::MAX }
     }
 
     /// Returns the time at which the driver must call [`advance`](Self::advance) again, if no input arrives earlier.
@@ -26,10 +26,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             // The backoff after a rejected proposal ends.
             if requests.proposals.is_idle() { Time::MAX } else { requests.forwarding.backoff.ends_at() },
             // A read reaches its deadline, or its round is retried.
-            if requests.reads.have_no_work() { Time::MAX } else { requests.reads.next_deadline() },
+            if requests.reads.has_no_work() { Time::MAX } else { requests.reads.next_deadline() },
             // A leader whose disk is full tries to transfer leadership again.
             log.disk_space.next_transfer(cx),
-            if transfers.are_none() { Time::MAX } else { self.deadline_of_transfers() },
+            if transfers.is_empty() { Time::MAX } else { self.deadline_of_transfers() },
             if members.is_steady() { Time::MAX } else { self.deadline_of_members() },
         ];
         timers.into_iter().fold(Time::MAX, Time::min)

@@ -22,10 +22,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             self.requests.forwarding.set_reachable(*peer);
         }
         if let TransportEvent::Connected(peer) = &arrival {
-            self.rollback.connected(*peer, &mut self.cx);
+            self.rollback.peer_connected(*peer, &mut self.cx);
         }
         match arrival {
-            TransportEvent::Frame { from, frame } => self.frame(from, frame),
+            TransportEvent::Frame { from, frame } => self.handle_frame(from, frame),
             TransportEvent::Connected(peer) if self.members.bootstrap.is_some() => {
                 self.members.query_store(peer, &mut self.cx);
             }
@@ -55,8 +55,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Decodes a frame from `from`, and dispatches its message.
-    pub(super) fn frame(&mut self, from: NodeId, frame: Frame) {
-        let (store, message, attachment) = match PeerMessage::open(frame) {
+    pub(super) fn handle_frame(&mut self, from: NodeId, frame: Frame) {
+        let (store, message, attachment) = match PeerMessage::from_frame(frame) {
             Ok(opened) => opened,
             Err(error) => return self.cx.warn(format!("node {from} sent an invalid frame: {error}")),
         };
@@ -64,14 +64,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             PeerMessage::Engine(message)
                 if self.members.is_steady() && self.engine.membership().store(from) == Some(store) =>
             {
-                self.engine_message(from, store, message, attachment); // the common case
+                self.handle_engine_message(from, store, message, attachment); // the common case
             }
-            message => self.any_message(from, store, message, attachment),
+            message => self.handle_unchecked_message(from, store, message, attachment),
         }
     }
 
     /// Handles a message from a store that has not been checked yet.
-    fn any_message(
+    fn handle_unchecked_message(
         &mut self,
         from: NodeId,
         store: StoreId,
@@ -81,14 +81,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let (effective, cx) = (self.engine.membership(), &mut self.cx);
         match message {
             PeerMessage::StoreQuery | PeerMessage::Hello | PeerMessage::StoreVerdict { .. } => {
-                match Hello::of(attachment) {
-                    Ok(hello) => self.handshake_message(from, store, &message, hello),
+                match Hello::decode(attachment) {
+                    Ok(hello) => self.handle_handshake_message(from, store, &message, hello),
                     Err(_) => {
                         self.cx.warn(format!("node {from} sent an invalid frame: its hello is cut short"));
                     }
                 }
             }
-            PeerMessage::GivenState(checksum) => match &mut self.members.bootstrap {
+            PeerMessage::StateChecksum(checksum) => match &mut self.members.bootstrap {
                 Some(bootstrap) => drop(bootstrap.checksums.insert(from, checksum)),
                 None => self.members.before_log.checksum_received(from, checksum, cx),
             },
@@ -97,14 +97,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             }
             PeerMessage::Readmit { lost } => self.members.readmit(from, lost, store, effective, cx),
             _ if self.members.is_steady() && effective.store(from) == Some(store) => {
-                self.member_message(from, store, message, attachment);
+                self.handle_member_message(from, store, message, attachment);
             }
             // A store that is still bootstrapping ignores the messages between members.
             _ if self.members.bootstrap.is_some() => {}
             message if self.members.is_of_cluster(from, store, effective, cx) => {
                 if self.members.admits(from, store, effective, cx) {
                     self.record_store(from, store);
-                    self.member_message(from, store, message, attachment);
+                    self.handle_member_message(from, store, message, attachment);
                 }
             }
             message => {
@@ -121,14 +121,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 let is_checked = cx.origin.get().is_none() || effective.store(from).is_none();
                 // A new node needs the addresses of the members before it can be added.
                 if is_checked && self.members.admits(from, store, effective, cx) && message.is_discovery() {
-                    self.member_message(from, store, message, attachment);
+                    self.handle_member_message(from, store, message, attachment);
                 }
             }
         }
     }
 
     /// Handles a handshake message, with the sender's hello.
-    fn handshake_message(
+    fn handle_handshake_message(
         &mut self,
         from: NodeId,
         store: StoreId,
@@ -160,27 +160,27 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if !self.cx.leads() || members.store(member).is_some() {
             return; // the common case
         }
-        let are_known = members.store(self.cx.identity.node).is_some();
-        if members.contains(member) && are_known && store != StoreId::default() {
+        let records_stores = members.store(self.cx.identity.node).is_some();
+        if members.contains(member) && records_stores && store != StoreId::default() {
             self.step(Event::StoreMet { member, store });
         }
     }
 
     /// Handles a message from an accepted store of a member.
-    fn member_message(
+    fn handle_member_message(
         &mut self,
         from: NodeId,
         store: StoreId,
         message: PeerMessage<E::Message>,
         attachment: Attachment,
     ) {
-        let own = self.cx.identity.incarnation;
+        let own_incarnation = self.cx.identity.incarnation;
         let (effective, cx) = (self.engine.membership(), &mut self.cx);
         match message {
-            PeerMessage::Engine(message) => self.engine_message(from, store, message, attachment),
-            PeerMessage::Forward { generation } => self.forwarded(generation, from, attachment),
+            PeerMessage::Engine(message) => self.handle_engine_message(from, store, message, attachment),
+            PeerMessage::Forward { generation } => self.handle_forward(generation, from, attachment),
             PeerMessage::ForwardRefused { incarnation, sequence, reason } => {
-                if incarnation == own {
+                if incarnation == own_incarnation {
                     self.requests.forward_refused(sequence, reason, cx);
                 }
             }
@@ -189,9 +189,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 self.step(read_event(id, lease));
             }
             PeerMessage::Clocks(message) => self.clocks_received(from, message),
-            PeerMessage::ReadAnswer { incarnation, id, index } => {
+            PeerMessage::ReadResponse { incarnation, id, index } => {
                 // A response to an earlier incarnation of this node must not complete a read of this incarnation.
-                let mut is_for_this_one = incarnation == own;
+                let mut is_for_this_one = incarnation == own_incarnation;
                 is_for_this_one |= mutated("node/response-to-earlier-incarnation");
                 if is_for_this_one {
                     self.requests.reads.response_received(self.cx.now, id, index);
@@ -202,7 +202,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 self.handle_forwarded_admin_request(generation, proposal, &request);
             }
             PeerMessage::AdminRequestEnded { incarnation, sequence, outcome } => {
-                if incarnation == own {
+                if incarnation == own_incarnation {
                     self.members.admin_request_ended(sequence, outcome, cx);
                 }
             }
@@ -210,10 +210,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 let chunk = Chunk { mark, total, offset, bytes: attachment.into_bytes() };
                 self.transfers.receive(from, store, chunk, self.log.commit, cx);
             }
-            PeerMessage::ChunkTaken { index, offset } => self.chunk_taken(from, index, offset),
+            PeerMessage::ChunkAck { index, offset } => self.chunk_acknowledged(from, index, offset),
             PeerMessage::SnapshotDelegated { to, least } => self.snapshot_delegated(from, to, least),
             PeerMessage::SnapshotProgress { to, progress } => {
-                if let Some(upto) = self.transfers.reported(from, to, progress, cx) {
+                if let Some(upto) = self.transfers.handle_progress(from, to, progress, cx) {
                     self.snapshot_sent(to, Some(upto));
                 }
             }
@@ -231,20 +231,26 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             PeerMessage::StoreQuery
             | PeerMessage::Hello
             | PeerMessage::StoreVerdict { .. }
-            | PeerMessage::GivenState(_)
-            | PeerMessage::Readmit { .. } => {} // handled in `any_message`
+            | PeerMessage::StateChecksum(_)
+            | PeerMessage::Readmit { .. } => {} // handled in `handle_unchecked_message`
         }
     }
 
     /// Passes a message and its entries to the engine. Drops it if the sender is suspected of a rollback, or if the disk is full.
-    fn engine_message(&mut self, from: NodeId, store: StoreId, message: E::Message, attachment: Attachment) {
+    fn handle_engine_message(
+        &mut self,
+        from: NodeId,
+        store: StoreId,
+        message: E::Message,
+        attachment: Attachment,
+    ) {
         if !self.witness(from, store, &message) {
             return;
         }
         if attachment.len() == 0 {
             self.step(Event::Message { from, message, entries: &mut [] });
         } else if let Some(mut entries) = self.decode(from, attachment) {
-            if self.log.disk_space.can_take(&entries) {
+            if self.log.disk_space.can_accept(&entries) {
                 self.step(Event::Message { from, message, entries: &mut entries });
             }
             self.buffers.entries = entries;
@@ -252,7 +258,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Handles the proposals in a `Forward` message.
-    fn forwarded(&mut self, generation: Generation, from: NodeId, attachment: Attachment) {
+    fn handle_forward(&mut self, generation: Generation, from: NodeId, attachment: Attachment) {
         if let Some(mut entries) = self.decode(from, attachment) {
             for entry in entries.drain(..) {
                 self.handle_forwarded_proposal(generation, from, entry);

@@ -77,18 +77,18 @@ mod tests {
 
     #[test]
     fn snapshot_after_transfer_ends_is_closed_once() {
-        let (sender, mut taken) = unbounded();
+        let (sender, mut receiver) = unbounded();
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let mut handle = SnapshotIoHandle::new(sender, runtime.spawn(async {}));
         for to in [2, 3].map(NodeId) {
             handle.send(Time(0), ChunkRequest::Read(ChunkRead { to, index: Some(Index(9)), offset: 0 }));
-            taken.try_recv().expect("it is on its way");
+            receiver.try_recv().expect("the read request was sent");
         }
         handle.close(Time(1), |_| true);
-        assert!(taken.try_recv().is_err());
+        assert!(receiver.try_recv().is_err());
         handle.close(Time(2), |to| to != NodeId(3));
-        assert!(matches!(taken.try_recv(), Ok(ChunkRequest::CloseOutgoing(NodeId(3)))));
+        assert!(matches!(receiver.try_recv(), Ok(ChunkRequest::CloseOutgoing(NodeId(3)))));
         handle.close(Time(3), |to| to != NodeId(3));
-        assert!(taken.try_recv().is_err(), "once is enough");
+        assert!(receiver.try_recv().is_err(), "a snapshot is closed only once");
     }
 }

@@ -29,7 +29,7 @@ impl HostedGroup {
     /// Looks up the quiescence record of the newest leader, and passes its heartbeat to a replica that is behind.
     #[cold]
     pub(super) fn find_record<E: Engine, P, R>(&mut self, replica: &mut Replica<E, P, R>, now: Time) {
-        let transport = &self.registration.0;
+        let transport = &self.registration.transport;
         if let Some((leader, confirmed_at)) = transport.mailbox.take_removed_record() {
             replica.record_host_heartbeat(leader, confirmed_at);
         }
@@ -85,7 +85,7 @@ impl HostedGroup {
             self.wake_at = Time::MAX;
             return false;
         };
-        let (transport, leader) = (&self.registration.0, leader_position.generation.node);
+        let (transport, leader) = (&self.registration.transport, leader_position.generation.node);
         let mut peers = lock(&transport.shared.peers);
         let state = peers.link(leader).map(|link| link.state).unwrap_or_default();
         let mut is_matching =
@@ -110,7 +110,8 @@ impl HostedGroup {
         if self.has_published {
             return true;
         }
-        let (transport, EngineStatus { generation, commit, .. }) = (&self.registration.0, replica.standing());
+        let (transport, EngineStatus { generation, commit, .. }) =
+            (&self.registration.transport, replica.standing());
         let others = replica
             .engine()
             .membership()
@@ -132,7 +133,7 @@ impl HostedGroup {
         for (member, heartbeat) in heartbeats {
             let record =
                 QuiescenceRecord { generation, commit, program: replica.program_digest(), heartbeat };
-            let peer = peers.to(member);
+            let peer = peers.for_sending(member);
             peer.outbox.signal(&peer.link.publish(transport.group, record));
         }
         self.has_published = true;
@@ -145,7 +146,7 @@ impl HostedGroup {
         if !std::mem::take(&mut self.has_published) {
             return;
         }
-        let transport = &self.registration.0;
+        let transport = &self.registration.transport;
         let mut peers = lock(&transport.shared.peers);
         let ended = peers
             .by_node

@@ -66,13 +66,13 @@ impl Model {
         self.send(from, heartbeat);
     }
 
-    fn deliver(&mut self, (to, signal, of_sender): (usize, Signal, Records)) {
+    fn deliver(&mut self, (to, signal, sender_records): (usize, Signal, Records)) {
         let (is_heartbeat, mut actions) = (matches!(signal, Signal::HostHeartbeat(_)), Vec::new());
         self.links[to].handle_signal(self.now, signal, &mut actions);
         if is_heartbeat && self.links[to].mismatches == 0 {
             assert_eq!(
                 records_of(&self.links[to].followed),
-                of_sender,
+                sender_records,
                 "a host heartbeat confirms only the records that its sender had"
             );
         }
@@ -111,11 +111,11 @@ impl Model {
     }
 
     fn has_converged(&self) -> bool {
-        let [leads, follows] = &self.links;
-        records_of(&leads.led) == self.notified
-            && follows.confirmed_at == self.now
-            && follows.state == LinkState::Confirmed
-            && leads.echoed_at == Some(self.now)
+        let [leading, following] = &self.links;
+        records_of(&leading.led) == self.notified
+            && following.confirmed_at == self.now
+            && following.state == LinkState::Confirmed
+            && leading.echoed_at == Some(self.now)
     }
 
     /// Runs fault-free rounds until the hosts have converged.
@@ -177,10 +177,10 @@ fn search(start: Model, steps: usize) -> usize {
                 "the replicas are notified of every change"
             );
             model.clone().settle();
-            let mut cut = model.clone();
-            cut.advance(TIMEOUT);
+            let mut partitioned = model.clone();
+            partitioned.advance(TIMEOUT);
             assert!(
-                cut.links[1].state == LinkState::TimedOut && cut.links[0].echoed_at.is_none(),
+                partitioned.links[1].state == LinkState::TimedOut && partitioned.links[0].echoed_at.is_none(),
                 "the link times out"
             );
         }

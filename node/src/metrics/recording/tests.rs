@@ -10,12 +10,12 @@ use crate::fixtures::identity;
 
 /// A recorder that counts the updates of the election counter.
 #[derive(Default)]
-struct Touches(Arc<Touched>);
+struct CountingRecorder(Arc<UpdateCount>);
 
 #[derive(Default)]
-struct Touched(AtomicU64);
+struct UpdateCount(AtomicU64);
 
-impl CounterFn for Touched {
+impl CounterFn for UpdateCount {
     fn increment(&self, _: u64) {
         self.0.fetch_add(1, Ordering::Relaxed);
     }
@@ -23,7 +23,7 @@ impl CounterFn for Touched {
     fn absolute(&self, _: u64) {}
 }
 
-impl Recorder for Touches {
+impl Recorder for CountingRecorder {
     fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
 
     fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
@@ -49,7 +49,7 @@ impl Recorder for Touches {
 
 #[test]
 fn idle_counter_is_touched_for_a_week() {
-    let recorder = Touches::default();
+    let recorder = CountingRecorder::default();
     with_local_recorder(&recorder, || {
         let mut metrics = Metrics::new(&identity(), None);
         let minutes = (0..7 * 24 * 60).map(|minute| Time::ZERO + Duration::from_secs(60 * minute));

@@ -26,7 +26,7 @@ const TOO_LARGE: u32 = u32::MAX;
 
 impl Sessions {
     /// Takes a snapshot of the table. The responses are shared, not copied.
-    pub(crate) fn store(&self) -> SessionsSnapshot {
+    pub(crate) fn snapshot(&self) -> SessionsSnapshot {
         SessionsSnapshot(self.table.clone())
     }
 
@@ -40,14 +40,14 @@ impl Sessions {
         let len = u64::from_le_bytes(len);
         let mut bytes = Vec::new();
         from.take(len).read_to_end(&mut bytes)?;
-        let broken = || Failure("the sessions in the snapshot are damaged".to_owned());
+        let damaged = || Failure("the sessions in the snapshot are damaged".to_owned());
         if bytes.len() as u64 != len {
-            return Err(broken());
+            return Err(damaged());
         }
         let mut bytes = Bytes::from(bytes);
         let mut sessions = Self::new(limits);
         while bytes.has_remaining() {
-            let (id, session) = decode(&mut bytes).map_err(|_| broken())?;
+            let (id, session) = decode(&mut bytes).map_err(|_| damaged())?;
             sessions.responses_bytes +=
                 session.responses.values().map(CachedResponse::cost_bytes).sum::<usize>();
             sessions.by_expiry.insert((session.expires_at, id));
@@ -64,11 +64,11 @@ impl SessionsSnapshot {
     /// # Errors
     /// The error of `out`.
     pub(crate) fn write_to(&self, time: LogTime, out: &mut dyn Write) -> io::Result<()> {
-        let lasting = || self.0.iter().filter(|(_, session)| session.expires_at >= time);
-        let len: usize = lasting().map(|(_, session)| stored_len(session)).sum();
+        let unexpired = || self.0.iter().filter(|(_, session)| session.expires_at >= time);
+        let len: usize = unexpired().map(|(_, session)| stored_len(session)).sum();
         out.write_all(&(len as u64).to_le_bytes())?;
         let mut scratch = Vec::new();
-        for (id, session) in lasting() {
+        for (id, session) in unexpired() {
             scratch.clear();
             encode(*id, session, &mut scratch);
             out.write_all(&scratch)?;

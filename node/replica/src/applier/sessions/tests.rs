@@ -21,7 +21,7 @@ enum Step {
     Open { idle_max_ms: u64 },
     Command { session: usize, sequence: u64, acknowledged: u64, response_len: usize },
     Close { session: usize },
-    Pass { millis: u64 },
+    AdvanceTime { millis: u64 },
     SnapshotAndRestore,
 }
 
@@ -33,7 +33,7 @@ fn step() -> impl Strategy<Value = Step> {
             session, sequence, acknowledged, response_len
         }),
         1 => (0..6_usize).prop_map(|session| Step::Close { session }),
-        2 => (0..40_u64).prop_map(|millis| Step::Pass { millis }),
+        2 => (0..40_u64).prop_map(|millis| Step::AdvanceTime { millis }),
         1 => Just(Step::SnapshotAndRestore),
     ]
 }
@@ -61,8 +61,8 @@ impl Naive {
         responses.map(|(_, response)| 64 + response.as_ref().map_or(0, Bytes::len)).sum()
     }
 
-    fn first_to_expire(&self, spared: Option<SessionId>) -> Option<usize> {
-        let others = (0..self.0.len()).filter(|at| Some(self.0[*at].id) != spared);
+    fn first_to_expire(&self, except: Option<SessionId>) -> Option<usize> {
+        let others = (0..self.0.len()).filter(|at| Some(self.0[*at].id) != except);
         others.min_by_key(|at| self.0[*at].expires_at())
     }
 
@@ -112,13 +112,13 @@ impl Naive {
     }
 }
 
-fn id(place: usize) -> SessionId {
-    SessionId { index: Index(place as u64 + 1), offset: 7 }
+fn id(position: usize) -> SessionId {
+    SessionId { index: Index(position as u64 + 1), offset: 7 }
 }
 
 fn stored(sessions: &Sessions) -> Vec<u8> {
     let mut bytes = Vec::new();
-    sessions.store().write_to(LogTime::ZERO, &mut bytes).unwrap();
+    sessions.snapshot().write_to(LogTime::ZERO, &mut bytes).unwrap();
     bytes
 }
 
@@ -152,7 +152,7 @@ proptest! {
                     naive.expire(now);
                     naive.0.retain(|known| known.id != session);
                 }
-                Step::Pass { millis } => now += millis,
+                Step::AdvanceTime { millis } => now += millis,
                 Step::SnapshotAndRestore => {
                     let bytes = stored(&sessions);
                     sessions = Sessions::restore(LIMITS, &mut &bytes[..]).unwrap();

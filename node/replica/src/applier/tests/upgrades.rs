@@ -6,7 +6,7 @@ use consensus_api::{ProposalId, Snapshot, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 
 use super::super::*;
-use super::written;
+use super::write_snapshot;
 use crate::fixtures::{entry, voters};
 
 /// Adds up its commands. From version 1 on, it adds each command twice.
@@ -16,7 +16,7 @@ struct Counter {
     #[serde(skip)]
     version: u32,
     #[serde(skip)]
-    runs: u32,
+    supported_version: u32,
 }
 
 impl StateMachine for Counter {
@@ -29,7 +29,7 @@ impl StateMachine for Counter {
     }
 
     fn machine_version(&self) -> u32 {
-        self.runs
+        self.supported_version
     }
 
     fn version_agreed(&mut self, version: u32) {
@@ -39,15 +39,15 @@ impl StateMachine for Counter {
     snapshot_with_serde!();
 }
 
-fn applier(runs: u32) -> Applier<Counter> {
-    Applier::new(Counter { runs, ..Counter::default() }, voters(&[1]))
+fn applier(supported_version: u32) -> Applier<Counter> {
+    Applier::new(Counter { supported_version, ..Counter::default() }, voters(&[1]))
 }
 
-fn adding(index: u64, add: u8) -> Entry {
+fn add_entry(index: u64, add: u8) -> Entry {
     entry(index, vec![1, 0, 0, 0, add])
 }
 
-fn agreeing(index: u64, machine: u32) -> Entry {
+fn agreement_entry(index: u64, machine: u32) -> Entry {
     let body = ClusterVersion::with_machine(machine).agreement(ClusterId([1; 16]));
     Entry {
         index: Index(index),
@@ -57,28 +57,28 @@ fn agreeing(index: u64, machine: u32) -> Entry {
 
 #[test]
 fn agreed_version_applies_from_next_entry_and_after_restore() {
-    let mut one = applier(1);
-    one.apply(&adding(1, 5), drop).unwrap();
-    assert_eq!(written(&one).1[..8], 2_u64.to_le_bytes(), "a member of the first release reads it");
-    one.apply(&agreeing(2, 1), drop).unwrap();
-    one.apply(&adding(3, 5), drop).unwrap();
-    assert_eq!((one.machine().sum, one.cluster_version()), (15, ClusterVersion::with_machine(1)));
-    let (mark, bytes) = written(&one);
-    let mut two = applier(2);
-    two.restore(mark, &mut &bytes[..]).unwrap();
-    two.apply(&adding(4, 5), drop).unwrap();
-    assert_eq!((two.machine().sum, two.cluster_version()), (25, ClusterVersion::with_machine(1)));
+    let mut original = applier(1);
+    original.apply(&add_entry(1, 5), drop).unwrap();
+    assert_eq!(write_snapshot(&original).1[..8], 2_u64.to_le_bytes(), "release 0.1.0 can read the snapshot");
+    original.apply(&agreement_entry(2, 1), drop).unwrap();
+    original.apply(&add_entry(3, 5), drop).unwrap();
+    assert_eq!((original.machine().sum, original.cluster_version()), (15, ClusterVersion::with_machine(1)));
+    let (mark, bytes) = write_snapshot(&original);
+    let mut restored = applier(2);
+    restored.restore(mark, &mut &bytes[..]).unwrap();
+    restored.apply(&add_entry(4, 5), drop).unwrap();
+    assert_eq!((restored.machine().sum, restored.cluster_version()), (25, ClusterVersion::with_machine(1)));
 }
 
 #[test]
 fn agreed_version_unsupported_fails_apply_and_restore() {
     let mut old = applier(1);
-    let failure = old.apply(&agreeing(1, 2), drop).unwrap_err();
+    let failure = old.apply(&agreement_entry(1, 2), drop).unwrap_err();
     let expected = "as entry 1 says, and this node runs version 1; start it with version 2 or a later one";
     assert!(failure.0.contains(expected), "{failure}");
     let mut new = applier(2);
-    new.apply(&agreeing(1, 2), drop).unwrap();
-    let (mark, bytes) = written(&new);
+    new.apply(&agreement_entry(1, 2), drop).unwrap();
+    let (mark, bytes) = write_snapshot(&new);
     let failure = applier(1).restore(mark, &mut &bytes[..]).unwrap_err();
     assert!(failure.0.contains("as the snapshot says, and this node runs version 1"), "{failure}");
 }
@@ -109,7 +109,7 @@ impl StateMachine for RejectsSeven {
 
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
         from.read_to_end(&mut self.0)?;
-        if self.0.contains(&7) { Err(Failure("it holds a 7".to_owned())) } else { Ok(()) }
+        if self.0.contains(&7) { Err(Failure("the snapshot contains a 7".to_owned())) } else { Ok(()) }
     }
 
     fn proofread(version: u32, from: &mut dyn Read) -> Result<(), Failure> {
@@ -120,12 +120,11 @@ impl StateMachine for RejectsSeven {
 #[test]
 fn verify_any_size_unreadable_snapshot_fails_write() {
     let mut applier = Applier::new(RejectsSeven::default(), voters(&[1]));
-    for (index, add, reads) in [(1, 6, true), (2, 7, false)] {
-        applier.apply(&adding(index, add), drop).unwrap();
+    for (index, add, is_readable) in [(1, 6, true), (2, 7, false)] {
+        applier.apply(&add_entry(index, add), drop).unwrap();
         let point = applier.snapshot().unwrap().verify_any_size();
         let written = point.write_to(&mut Vec::new()).map_err(|error| error.to_string());
-        let expected =
-            "what the state machine wrote cannot be restored: it holds a 7; fix its snapshot() or restore()";
-        assert_eq!(written, if reads { Ok(()) } else { Err(expected.to_owned()) });
+        let expected = "the snapshot that the state machine wrote cannot be restored: the snapshot contains a 7; fix its snapshot() or restore()";
+        assert_eq!(written, if is_readable { Ok(()) } else { Err(expected.to_owned()) });
     }
 }

@@ -69,14 +69,14 @@ pub(crate) fn get_read<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageErr
 }
 
 /// Decodes a read response, or the response of release 0.1.0 to a clock query.
-pub(crate) fn get_read_answer<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageError> {
+pub(crate) fn get_read_response<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageError> {
     let (incarnation, id) = (Incarnation(from.try_get_u64_le()?), from.try_get_u64_le()?);
     let (found, index) = (from.try_get_u8()? != 0, Index(from.try_get_u64_le()?));
     if id & CLOCK_QUERY_BIT != 0 {
         let (asked, reading) = (Time(id & !CLOCK_QUERY_BIT), ClockReading::default());
         return Ok(PeerMessage::Clocks(ClockMessage::Reading { incarnation, asked, reading }));
     }
-    Ok(PeerMessage::ReadAnswer { incarnation, id: ReadId(id), index: found.then_some(index) })
+    Ok(PeerMessage::ReadResponse { incarnation, id: ReadId(id), index: found.then_some(index) })
 }
 
 /// Decodes a clock reading. The value 0 means that a clock is not reported.

@@ -15,7 +15,7 @@ impl Message for TestMessage {
         out.put_u8(self.0);
     }
     fn decode(bytes: Bytes) -> Result<Self, MessageError> {
-        bytes.first().copied().map(TestMessage).ok_or(MessageError("it is cut short"))
+        bytes.first().copied().map(TestMessage).ok_or(MessageError("the message is truncated"))
     }
 }
 
@@ -27,16 +27,16 @@ const STORE_BYTES: &str = "a7000000000000000000000000000000";
 fn golden() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
     let (incarnation, asked) = (Incarnation(8), Time(3));
     let reading = ClockReading { wall: Some(LogTime(9)), log: None };
-    let of_clocks = [
+    let clock_messages = [
         (ClockMessage::Query { incarnation, asked }, "04 0800000000000000 0300000000000080 02"),
         (
             ClockMessage::Reading { incarnation, asked, reading },
             "0f 0800000000000000 0300000000000000 0900000000000000 0000000000000000",
         ),
     ];
-    let of_clocks = of_clocks.map(|(message, bytes)| (PeerMessage::Clocks(message), bytes));
+    let clock_messages = clock_messages.map(|(message, bytes)| (PeerMessage::Clocks(message), bytes));
     let version = ClusterVersion { core: 1, machine: 2 };
-    let given = GivenState { bytes: 5, sum: 6 };
+    let checksum = StateChecksum { bytes: 5, sum: 6 };
     let to_reserved_stores = [
         (
             PeerMessage::DurableStates { of: StoreId(7) },
@@ -51,25 +51,25 @@ fn golden() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
             "0b 76657273696f6e206f66206e6f64653a 02 01000000 02000000 01000000 00000000",
         ),
         (
-            PeerMessage::GivenState(given),
+            PeerMessage::StateChecksum(checksum),
             "0b 7374617465206f6620666f756e646572 02 0500000000000000 0600000000000000",
         ),
     ];
-    let of_members = [
+    let member_messages = [
         (PeerMessage::MembersWanted, "10"),
         (PeerMessage::Members(Membership::default()), "11 01 00000000 00000000 00000000 00000000"),
         (PeerMessage::PayloadSchema(PayloadSchema::of::<u8>()), "12 01 01 01 06"),
     ];
-    others()
+    other_messages()
         .into_iter()
-        .chain(of_operators())
-        .chain(of_clocks)
-        .chain(of_members)
+        .chain(admin_messages())
+        .chain(clock_messages)
+        .chain(member_messages)
         .chain(to_reserved_stores)
         .collect()
 }
 
-fn of_operators() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
+fn admin_messages() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
     let (generation, incarnation, sequence) = (Generation::new(7, NodeId(2)), Incarnation(8), 4);
     let membership = Membership::of_voters([NodeId(1), NodeId(2)]).expect("a few members");
     let (node, address) = (NodeId(5), "b:7".to_owned());
@@ -95,7 +95,7 @@ fn of_operators() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
     ]
 }
 
-fn others() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
+fn other_messages() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
     let generation = Generation::new(7, NodeId(2));
     let membership = Membership::of_voters([NodeId(1), NodeId(2)]).expect("a few members");
     let mark = SnapshotMark { index: Index(9), generation, membership: membership.clone() };
@@ -112,11 +112,11 @@ fn others() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
         (refused(ForwardRefusal::StorageFull), "03 0800000000000000 0400000000000000 03"),
         (PeerMessage::Read { incarnation, id, lease: true }, "04 0800000000000000 0300000000000000 01"),
         (
-            PeerMessage::ReadAnswer { incarnation, id, index: Some(index) },
+            PeerMessage::ReadResponse { incarnation, id, index: Some(index) },
             "05 0800000000000000 0300000000000000 01 0500000000000000",
         ),
         (
-            PeerMessage::ReadAnswer { incarnation, id, index: None },
+            PeerMessage::ReadResponse { incarnation, id, index: None },
             "05 0800000000000000 0300000000000000 00 0000000000000000",
         ),
         (
@@ -124,7 +124,7 @@ fn others() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
             "06 0a00000000000000 0500000000000000 0900000000000000 0700000000000000 0200000000000000
              01 02000000 0100000000000000 0200000000000000 00000000 00000000 00000000",
         ),
-        (PeerMessage::ChunkTaken { index, offset: 6 }, "07 0500000000000000 0600000000000000"),
+        (PeerMessage::ChunkAck { index, offset: 6 }, "07 0500000000000000 0600000000000000"),
         (PeerMessage::StoreQuery, "0a"),
         (PeerMessage::Hello, "0b 68656c6c6f206f6620636c7573746572 02 00000000000000000000000000000000"),
         (PeerMessage::Readmit { lost: StoreId(9) }, "0e 09000000000000000000000000000000"),
@@ -172,37 +172,37 @@ fn encoding_protocol_version_1_matches_golden_bytes() {
         };
         let golden: String = golden.split_whitespace().collect();
         let golden = format!("{}{STORE_BYTES}{}", &golden[..2], &golden[2..]);
-        let head = sealed(&message);
+        let head = encode_head(&message);
         assert_eq!(format!("{head:x}"), golden, "{message:?}");
-        assert_eq!(opened(head), Ok((STORE, message)));
+        assert_eq!(decode_head(head), Ok((STORE, message)));
     }
     // Every kind that the decoder knows has golden bytes.
-    for kind in 0..HEADER_APART {
+    for kind in 0..SEPARATE_HEADER {
         let noise = Bytes::from([&[kind][..], &[0; 100]].concat());
-        let is_known = opened(noise) != Err(MessageError("unknown kind"));
-        let is_there = golden().iter().any(|(message, _)| sealed(message)[0] == kind);
-        assert_eq!(is_known, is_there, "kind {kind}");
+        let is_known = decode_head(noise) != Err(MessageError("unknown kind"));
+        let has_golden_bytes = golden().iter().any(|(message, _)| encode_head(message)[0] == kind);
+        assert_eq!(is_known, has_golden_bytes, "kind {kind}");
     }
 }
 
 /// Returns the frame head of a message without an attachment.
-fn sealed(message: &PeerMessage<TestMessage>) -> Bytes {
-    message.seal(STORE, Attachment::default(), &mut BytesMut::new()).head
+fn encode_head(message: &PeerMessage<TestMessage>) -> Bytes {
+    message.to_frame(STORE, Attachment::default(), &mut BytesMut::new()).head
 }
 
-fn opened(head: Bytes) -> Result<(StoreId, PeerMessage<TestMessage>), MessageError> {
-    PeerMessage::open(Frame { head, body: Bytes::new() }).map(|(store, message, _)| (store, message))
+fn decode_head(head: Bytes) -> Result<(StoreId, PeerMessage<TestMessage>), MessageError> {
+    PeerMessage::from_frame(Frame { head, body: Bytes::new() }).map(|(store, message, _)| (store, message))
 }
 
 /// Release 0.1.0 treats a clock query as a lease read, and rejects it.
 #[test]
 fn clock_query_answered_as_read_decodes_as_empty_reading() {
     let (incarnation, asked) = (Incarnation(8), Time(3));
-    let taken_for_a_read: ReadId = ReadId(3 | 1 << 63);
-    let response = PeerMessage::<TestMessage>::ReadAnswer { incarnation, id: taken_for_a_read, index: None };
+    let query_id: ReadId = ReadId(3 | 1 << 63);
+    let response = PeerMessage::<TestMessage>::ReadResponse { incarnation, id: query_id, index: None };
     let expected =
         PeerMessage::Clocks(ClockMessage::Reading { incarnation, asked, reading: ClockReading::default() });
-    assert_eq!(opened(sealed(&response)), Ok((STORE, expected)));
+    assert_eq!(decode_head(encode_head(&response)), Ok((STORE, expected)));
 }
 
 #[test]
@@ -213,25 +213,25 @@ fn seal_single_entry_does_not_copy_body() {
     for message in
         [PeerMessage::Engine(TestMessage(5)), PeerMessage::Forward { generation: Generation::ZERO }]
     {
-        let frame = message.seal(STORE, Attachment::of(&entry), &mut BytesMut::new());
-        let mut head = sealed(&message).to_vec();
+        let frame = message.to_frame(STORE, Attachment::of(&entry), &mut BytesMut::new());
+        let mut head = encode_head(&message).to_vec();
         head[0] |= 0x80;
         head.extend(record::header(&entry));
         assert_eq!((&frame.head[..], frame.body.as_ptr()), (&head[..], body.as_ptr()));
-        let (store, read, attachment) = PeerMessage::open(frame).unwrap();
+        let (store, read, attachment) = PeerMessage::from_frame(frame).unwrap();
         let mut entries = Vec::new();
         attachment.entries(&mut entries).unwrap();
         assert_eq!((store, read, &entries[..]), (STORE, message, &[entry.clone()][..]));
         assert_eq!(entries[0].body.as_ptr(), body.as_ptr());
     }
-    let damaged = Attachment::behind(record::header(&entry), Bytes::from_static(b"a c0mmand"));
+    let damaged = Attachment::with_header(record::header(&entry), Bytes::from_static(b"a c0mmand"));
     assert!(damaged.entries(&mut Vec::new()).is_err());
-    let short = Attachment::behind(record::header(&entry), Bytes::from_static(b"a comman"));
+    let short = Attachment::with_header(record::header(&entry), Bytes::from_static(b"a comman"));
     assert!(short.entries(&mut Vec::new()).is_err());
-    let chunk = PeerMessage::<TestMessage>::ChunkTaken { index: Index(1), offset: 1 };
-    let frame = chunk.seal(STORE, Attachment::of(&entry), &mut BytesMut::new());
+    let chunk = PeerMessage::<TestMessage>::ChunkAck { index: Index(1), offset: 1 };
+    let frame = chunk.to_frame(STORE, Attachment::of(&entry), &mut BytesMut::new());
     assert_eq!(
-        PeerMessage::<TestMessage>::open(frame),
+        PeerMessage::<TestMessage>::from_frame(frame),
         Err(MessageError("this kind of message has no entries"))
     );
 }
@@ -239,10 +239,10 @@ fn seal_single_entry_does_not_copy_body() {
 #[test]
 fn open_truncated_head_never_yields_original_message() {
     for (message, _) in golden() {
-        let head = sealed(&message);
+        let head = encode_head(&message);
         for cut in 0..head.len() {
             // A truncated string still decodes, as a different message.
-            let read = opened(head.slice(..cut)).map(|(_, read)| read);
+            let read = decode_head(head.slice(..cut)).map(|(_, read)| read);
             assert_ne!(read.as_ref(), Ok(&message), "cut at {cut}");
         }
     }
@@ -252,14 +252,14 @@ fn open_truncated_head_never_yields_original_message() {
 #[test]
 fn open_corrupted_byte_yields_error_or_bounded_message() {
     for (message, _) in golden() {
-        let head = sealed(&message);
+        let head = encode_head(&message);
         for at in 0..head.len() {
             for value in 0..=u8::MAX {
                 let mut damaged = BytesMut::from(&head[..]);
                 damaged[at] = value;
-                if let Ok((_, read)) = opened(damaged.freeze()) {
+                if let Ok((_, read)) = decode_head(damaged.freeze()) {
                     // Invalid text grows by its replacement characters.
-                    assert!(sealed(&read).len() <= 3 * head.len());
+                    assert!(encode_head(&read).len() <= 3 * head.len());
                 }
             }
         }
@@ -272,7 +272,7 @@ fn open_arbitrary_bytes_never_panics() {
         for len in 0..64 {
             let mut bytes = vec![0xff; len];
             bytes.insert(0, kind);
-            let _ = opened(bytes.into());
+            let _ = decode_head(bytes.into());
         }
     }
 }

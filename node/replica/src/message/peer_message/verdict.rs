@@ -1,4 +1,4 @@
-//! [`StoreVerdict`]: a node's response to a store that sends as a member.
+//! [`StoreVerdict`]: a node's response to a store that sends as a member. A *store* is a node's disk, identified by a random ID.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::mutation::mutated;
@@ -51,7 +51,7 @@ pub(super) fn get(from: &mut Bytes) -> Result<StoreVerdict, MessageError> {
         (kind @ (4 | 5), StoreId(index)) => match (kind, u64::try_from(index).map(Index)) {
             (4, Ok(as_of)) => Ok(StoreVerdict::Unknown { as_of }),
             (_, Ok(as_of)) => Ok(StoreVerdict::KnownSince { as_of }),
-            (_, Err(_)) => Err(MessageError("no entry has such a number")),
+            (_, Err(_)) => Err(MessageError("an entry index is out of range")),
         },
         _ => Err(MessageError("an unknown verdict")),
     }

@@ -5,14 +5,14 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::{MessageError, StoreId};
 
 use crate::cluster_version::ClusterVersion;
-use crate::message::given_state::GivenState;
 use crate::message::peer_message::PeerMessage;
+use crate::message::state_checksum::StateChecksum;
 
 /// Reserved store ID that marks a [`PeerMessage::Version`].
 pub(crate) const VERSION_MARK: StoreId = StoreId(u128::from_le_bytes(*b"version of node:"));
 
-/// Reserved store ID that marks a [`PeerMessage::GivenState`].
-pub(crate) const GIVEN_STATE_MARK: StoreId = StoreId(u128::from_le_bytes(*b"state of founder"));
+/// Reserved store ID that marks a [`PeerMessage::StateChecksum`].
+pub(crate) const STATE_CHECKSUM_MARK: StoreId = StoreId(u128::from_le_bytes(*b"state of founder"));
 
 /// Reserved store ID that marks a [`PeerMessage::Hello`].
 pub(crate) const HELLO_MARK: StoreId = StoreId(u128::from_le_bytes(*b"hello of cluster"));
@@ -41,8 +41,8 @@ pub(crate) fn put(out: &mut BytesMut, version: ClusterVersion, asks: bool, schem
     out.put_u32_le(schema);
 }
 
-pub(crate) fn put_state(out: &mut BytesMut, state: GivenState) {
-    out.put_u128_le(GIVEN_STATE_MARK.0);
+pub(crate) fn put_state(out: &mut BytesMut, state: StateChecksum) {
+    out.put_u128_le(STATE_CHECKSUM_MARK.0);
     out.put_u8(2);
     out.put_u64_le(state.bytes);
     out.put_u64_le(state.sum);
@@ -52,7 +52,10 @@ pub(crate) fn get_state<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageEr
     if from.try_get_u8()? != 2 {
         return Err(MessageError("an unknown version message"));
     }
-    Ok(PeerMessage::GivenState(GivenState { bytes: from.try_get_u64_le()?, sum: from.try_get_u64_le()? }))
+    Ok(PeerMessage::StateChecksum(StateChecksum {
+        bytes: from.try_get_u64_le()?,
+        sum: from.try_get_u64_le()?,
+    }))
 }
 
 pub(crate) fn get<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageError> {

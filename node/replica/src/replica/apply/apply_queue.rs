@@ -32,17 +32,17 @@ pub(crate) struct ApplyQueue {
     loaded: VecDeque<Entry>,
     loading: bool,
     /// Bytes of entries dispatched since the newest snapshot.
-    bytes_since: u64,
-    entries_since: u64,
+    bytes_since_snapshot: u64,
+    entries_since_snapshot: u64,
     snapshotting: bool,
     /// Whether a request waits for a snapshot.
-    wanted: bool,
+    is_snapshot_requested: bool,
     compaction: Compaction,
     first_snapshot: FirstSnapshot,
     /// Log offsets that locate the usual retention limit, `keep_bytes`.
-    near: LogOffsets,
+    usual_offsets: LogOffsets,
     /// Log offsets that locate the retention limit for lagging members, `keep_bytes_max`.
-    far: LogOffsets,
+    lagging_offsets: LogOffsets,
     bytes_total: u64,
 }
 
@@ -81,8 +81,8 @@ const POINT_BYTES_MIN: u64 = 512;
 impl ApplyQueue {
     pub(crate) fn new(config: &Arc<NodeConfig>, applied: Index) -> Self {
         let NodeConfig { snapshot_every_bytes, keep_bytes, keep_bytes_max, .. } = **config;
-        let apart = (keep_bytes / 16).clamp(POINT_BYTES_MIN, POINT_BYTES_MAX);
-        let far_apart = (keep_bytes_max / 1024).max(POINT_BYTES_MIN);
+        let sample_distance = (keep_bytes / 16).clamp(POINT_BYTES_MIN, POINT_BYTES_MAX);
+        let lagging_sample_distance = (keep_bytes_max / 1024).max(POINT_BYTES_MIN);
         Self {
             config: config.clone(),
             bytes_max: config.apply_bytes_max,
@@ -96,14 +96,17 @@ impl ApplyQueue {
             restoring: None,
             loaded: VecDeque::new(),
             loading: false,
-            bytes_since: 0,
-            entries_since: 0,
+            bytes_since_snapshot: 0,
+            entries_since_snapshot: 0,
             snapshotting: false,
-            wanted: false,
+            is_snapshot_requested: false,
             compaction: Compaction::ByPolicy,
             first_snapshot: FirstSnapshot::Unneeded,
-            near: LogOffsets::new(apart, keep_bytes.saturating_add(snapshot_every_bytes)),
-            far: LogOffsets::new(far_apart, keep_bytes_max.saturating_add(snapshot_every_bytes)),
+            usual_offsets: LogOffsets::new(sample_distance, keep_bytes.saturating_add(snapshot_every_bytes)),
+            lagging_offsets: LogOffsets::new(
+                lagging_sample_distance,
+                keep_bytes_max.saturating_add(snapshot_every_bytes),
+            ),
             bytes_total: 0,
         }
     }
@@ -150,7 +153,7 @@ impl ApplyQueue {
     }
 
     /// Stores the entries that the driver has read from disk, starting at `first`.
-    pub(crate) fn loaded(&mut self, first: Index, entries: Vec<Entry>) {
+    pub(crate) fn store_loaded(&mut self, first: Index, entries: Vec<Entry>) {
         self.loading = false;
         if first == self.next {
             self.loaded = entries.into();
@@ -179,7 +182,7 @@ impl ApplyQueue {
     }
 
     /// Records that all entries up to `index` are durable on this node.
-    pub(crate) fn durable_upto(&mut self, index: Index) {
+    pub(crate) fn mark_durable_upto(&mut self, index: Index) {
         while self.ahead.front().is_some_and(|(dispatched, _)| *dispatched <= index) {
             self.bytes_ahead -= self.ahead.pop_front().map_or(0, |(_, bytes)| bytes);
         }
@@ -194,15 +197,15 @@ impl ApplyQueue {
         self.in_flight.push_back((self.next, bytes));
         self.bytes_in_flight += bytes;
         self.bytes_total += bytes as u64;
-        self.bytes_since += bytes as u64;
-        self.entries_since += 1;
-        self.near.record(self.next, self.bytes_total);
-        self.far.record(self.next, self.bytes_total);
+        self.bytes_since_snapshot += bytes as u64;
+        self.entries_since_snapshot += 1;
+        self.usual_offsets.record(self.next, self.bytes_total);
+        self.lagging_offsets.record(self.next, self.bytes_total);
         self.next = self.next.next();
     }
 
     /// Records that the state machine has applied all entries up to `index`.
-    pub(crate) fn applied_upto(&mut self, index: Index) {
+    pub(crate) fn mark_applied_upto(&mut self, index: Index) {
         while self.in_flight.front().is_some_and(|(dispatched, _)| *dispatched <= index) {
             self.bytes_in_flight -= self.in_flight.pop_front().map_or(0, |(_, bytes)| bytes);
         }
@@ -216,24 +219,27 @@ impl ApplyQueue {
         self.next = index.next();
         self.restoring = Some(index).filter(|upto| *upto > self.applied);
         self.loaded.clear();
-        self.bytes_since = 0;
-        self.entries_since = 0;
+        self.bytes_since_snapshot = 0;
+        self.entries_since_snapshot = 0;
     }
 
     /// Returns whether the options, a request, a new member or a compaction require a snapshot, and no snapshot is in progress.
     pub(crate) fn is_snapshot_due(&self) -> bool {
         let NodeConfig { snapshot_every_bytes, snapshot_every_entries, .. } = *self.config;
-        let by_entries = snapshot_every_entries > 0 && self.entries_since >= snapshot_every_entries;
+        let by_entries = snapshot_every_entries > 0 && self.entries_since_snapshot >= snapshot_every_entries;
         let is_scheduled =
-            snapshot_every_bytes > 0 && (self.bytes_since >= snapshot_every_bytes || by_entries);
+            snapshot_every_bytes > 0 && (self.bytes_since_snapshot >= snapshot_every_bytes || by_entries);
         let is_needed = matches!(self.first_snapshot, FirstSnapshot::DueAfter(index) if self.next > index);
         !self.snapshotting
-            && (self.wanted || is_scheduled || is_needed || self.compaction == Compaction::Wanted)
+            && (self.is_snapshot_requested
+                || is_scheduled
+                || is_needed
+                || self.compaction == Compaction::Wanted)
     }
 
     /// Sets whether a request waits for a snapshot. If so, a snapshot is due regardless of the options.
     pub(crate) const fn want_snapshot(&mut self, wanted: bool) {
-        self.wanted = wanted;
+        self.is_snapshot_requested = wanted;
     }
 
     /// Returns whether automatic snapshots are enabled.
@@ -268,14 +274,14 @@ impl ApplyQueue {
             if matches!(self.first_snapshot, FirstSnapshot::DueAfter(index) if self.next > index) {
                 self.first_snapshot = FirstSnapshot::Begun;
             }
-            self.bytes_since = 0;
-            self.entries_since = 0;
+            self.bytes_since_snapshot = 0;
+            self.entries_since_snapshot = 0;
         }
         due
     }
 
     /// Records that a snapshot has succeeded or failed.
-    pub(crate) fn snapshot_ended(&mut self) {
+    pub(crate) fn end_snapshot(&mut self) {
         self.snapshotting = false;
     }
 
@@ -297,18 +303,18 @@ impl ApplyQueue {
         let usual = if self.compaction == Compaction::Begun {
             index.next()
         } else {
-            self.near.back_from(index, keep_bytes)
+            self.usual_offsets.back_from(index, keep_bytes)
         };
-        let at_most = self.far.back_from(index, keep_bytes_max);
+        let lowest_allowed = self.lagging_offsets.back_from(index, keep_bytes_max);
         // If only the entry count triggers snapshots, nothing else bounds the sampled offsets.
-        self.near.forget_before(usual);
-        self.far.forget_before(at_most);
+        self.usual_offsets.forget_before(usual);
+        self.lagging_offsets.forget_before(lowest_allowed);
         if needed > index {
             return usual;
         }
         // The entries that were last sent to lagging members may be lost, and needed again.
-        let wanted = self.far.back_from(needed.prev(), keep_bytes);
-        usual.min(wanted.max(at_most))
+        let wanted = self.lagging_offsets.back_from(needed.prev(), keep_bytes);
+        usual.min(wanted.max(lowest_allowed))
     }
 }
 

@@ -15,7 +15,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// `apply_ahead_bytes_max` allows running ahead.
     pub(crate) fn apply_committed(&mut self) {
         let durable = self.log.durable_commit();
-        self.apply.queue.durable_upto(durable);
+        self.apply.queue.mark_durable_upto(durable);
         while self.apply.queue.next() <= self.log.commit && self.apply.queue.has_capacity() {
             let next = self.apply.queue.next();
             let is_ahead = next > durable;
@@ -36,10 +36,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             }
             self.apply.queue.dispatch(entry.record_len(), durable);
             if let Some(members) = membership_in(&entry) {
-                self.members.learn(self.cx.now, entry.index, members);
+                self.members.record_membership(self.cx.now, entry.index, members);
             }
             if !self.members.is_steady() {
-                self.members.removal.reached(self.cx.now, next);
+                self.members.removal.record_committed(self.cx.now, next);
             }
             self.log_clock.observe_entry(self.cx.now, &entry);
             if let Some(version) = ClusterVersion::agreed_in(&entry) {
@@ -51,7 +51,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             let tickets = self.requests.proposals.take(entry.proposal);
             self.out.apply.push(ApplyWork::Entry { entry, tickets });
         }
-        self.requests.dispatched_before(self.apply.queue.next());
+        self.requests.mark_dispatched_before(self.apply.queue.next());
         // A node that waits to be added does not know the membership that a snapshot has to record.
         let is_due = self.apply.queue.is_snapshot_due() && !self.engine.membership().voters().is_empty();
         // A snapshot must not contain entries that are not durable in this node's log.
@@ -69,7 +69,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         };
         match load.purpose {
             LoadPurpose::Peer(to) => {
-                self.log.blocks.loaded(to, load.epoch, entries);
+                self.log.blocks.store_loaded(to, load.epoch, entries);
                 self.step(Event::Loaded { to });
             }
             LoadPurpose::Apply => {
@@ -79,14 +79,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 {
                     return self.stop(format!("the log lacks entry {first}, which is committed"));
                 }
-                self.apply.queue.loaded(first, entries);
+                self.apply.queue.store_loaded(first, entries);
             }
         }
     }
 
     /// Reports that the state machine has applied all entries up to `index`.
     pub fn applied(&mut self, index: Index) {
-        self.apply.queue.applied_upto(index);
+        self.apply.queue.mark_applied_upto(index);
     }
 
     /// Reports the agreed version in the snapshot that the state machine was restored from. Agreement entries need no report.
@@ -110,7 +110,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Reports that the snapshot requested by [`ApplyWork::Snapshot`] is durable, or has failed.
     pub fn snapshot_taken(&mut self, now: Time, mark: Result<SnapshotMark, String>) {
         self.cx.now = now;
-        self.apply.queue.snapshot_ended();
+        self.apply.queue.end_snapshot();
         self.cx.warnings.clear_snapshot_failure();
         if self.is_saving_initial_state() {
             return self.initial_state_saved(mark.map(|mark| mark.index));
@@ -139,12 +139,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let needed = if self.log.disk_space.is_full() {
             NO_INDEX
         } else {
-            retention.needed(self.cx.now).min(self.transfers.needed())
+            retention.lowest_needed(self.cx.now).min(self.transfers.needed())
         };
         let is_free = |mark: &mut SnapshotMark| needed > mark.index;
-        let Some(mark) = new.or_else(|| retention.kept_behind.take_if(is_free)) else { return };
+        let Some(mark) = new.or_else(|| retention.retained_behind.take_if(is_free)) else { return };
         let keep_from = queue.keep_from(mark.index, needed);
-        retention.kept_behind = (needed <= mark.index).then(|| mark.clone());
+        retention.retained_behind = (needed <= mark.index).then(|| mark.clone());
         self.step(Event::SnapshotTaken { mark, keep_from });
     }
 }

@@ -4,31 +4,32 @@ use std::collections::VecDeque;
 
 use consensus_api::Index;
 
-/// Sampled byte offsets of log entries, at least `apart_bytes` apart.
+/// Sampled byte offsets of log entries, at least `distance_bytes` apart.
 #[derive(Debug)]
 pub(crate) struct LogOffsets {
-    apart_bytes: u64,
+    distance_bytes: u64,
     /// Maximum lookback in bytes. Older samples are dropped.
-    reach_bytes: u64,
+    lookback_bytes: u64,
     /// The log size in bytes at which the next sample is due.
     due_bytes: u64,
-    pub(super) points: VecDeque<(Index, u64)>,
+    pub(super) samples: VecDeque<(Index, u64)>,
 }
 
 impl LogOffsets {
-    pub(crate) const fn new(apart_bytes: u64, reach_bytes: u64) -> Self {
-        Self { apart_bytes, reach_bytes, due_bytes: 0, points: VecDeque::new() }
+    pub(crate) const fn new(distance_bytes: u64, lookback_bytes: u64) -> Self {
+        Self { distance_bytes, lookback_bytes, due_bytes: 0, samples: VecDeque::new() }
     }
 
     /// Records that the log has `bytes` bytes up to entry `index`.
     #[inline]
     pub(crate) fn record(&mut self, index: Index, bytes: u64) {
-        if bytes >= self.due_bytes && self.points.back().is_none_or(|(_, at)| bytes - at >= self.apart_bytes)
+        if bytes >= self.due_bytes
+            && self.samples.back().is_none_or(|(_, at)| bytes - at >= self.distance_bytes)
         {
-            self.due_bytes = bytes.saturating_add(self.apart_bytes);
-            self.points.push_back((index, bytes));
-            while self.points.front().is_some_and(|(_, at)| bytes - at > self.reach_bytes) {
-                self.points.pop_front();
+            self.due_bytes = bytes.saturating_add(self.distance_bytes);
+            self.samples.push_back((index, bytes));
+            while self.samples.front().is_some_and(|(_, at)| bytes - at > self.lookback_bytes) {
+                self.samples.pop_front();
             }
         }
     }
@@ -36,21 +37,21 @@ impl LogOffsets {
     /// Drops the samples before `index`.
     pub(crate) fn forget_before(&mut self, index: Index) {
         self.due_bytes = 0;
-        while self.points.front().is_some_and(|(at, _)| *at < index) {
-            self.points.pop_front();
+        while self.samples.front().is_some_and(|(at, _)| *at < index) {
+            self.samples.pop_front();
         }
     }
 
     #[cfg(test)]
     pub(crate) fn count(&self) -> usize {
-        self.points.len()
+        self.samples.len()
     }
 
     /// Returns the first index of the last `bytes` bytes of log up to `index`.
     pub(crate) fn back_from(&self, index: Index, bytes: u64) -> Index {
-        let upto = self.points.partition_point(|(at, _)| *at <= index);
-        let Some((_, end)) = upto.checked_sub(1).map(|last| self.points[last]) else { return index.next() };
-        let first = self.points.range(..upto).find(|(_, at)| end - at <= bytes);
+        let upto = self.samples.partition_point(|(at, _)| *at <= index);
+        let Some((_, end)) = upto.checked_sub(1).map(|last| self.samples[last]) else { return index.next() };
+        let first = self.samples.range(..upto).find(|(_, at)| end - at <= bytes);
         first.map_or(index.next(), |(first, _)| *first).min(index.next())
     }
 }
@@ -63,10 +64,10 @@ mod tests {
     fn back_from_sampled_offsets_is_accurate_to_sample_distance() {
         let mut offsets = LogOffsets::new(50, 1000);
         (1..=500).for_each(|entry| offsets.record(Index(entry), entry * 10));
-        assert_eq!(offsets.points.len(), 21);
+        assert_eq!(offsets.samples.len(), 21);
         assert_eq!(offsets.back_from(Index(496), 100), Index(486));
-        assert_eq!(offsets.back_from(Index(494), 100), Index(481), "from the point before");
+        assert_eq!(offsets.back_from(Index(494), 100), Index(481), "the preceding sample counts");
         assert_eq!(offsets.back_from(Index(496), 0), Index(496));
-        assert_eq!(offsets.back_from(Index(3), 100), Index(4), "of that it knows nothing");
+        assert_eq!(offsets.back_from(Index(3), 100), Index(4), "the samples for that index were dropped");
     }
 }

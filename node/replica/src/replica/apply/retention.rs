@@ -22,7 +22,7 @@ pub(crate) struct LogRetention {
     timeout: Duration,
     lagging: BTreeMap<NodeId, Lagging>,
     /// The snapshot behind which the log retains more than usual.
-    pub(crate) kept_behind: Option<SnapshotMark>,
+    pub(crate) retained_behind: Option<SnapshotMark>,
 }
 
 /// The progress of a lagging member.
@@ -36,16 +36,16 @@ struct Lagging {
 
 impl LogRetention {
     pub(crate) const fn new(timeout: Duration) -> Self {
-        Self { timeout, lagging: BTreeMap::new(), kept_behind: None }
+        Self { timeout, lagging: BTreeMap::new(), retained_behind: None }
     }
 
     /// Records that `member` will need all entries from `next` on.
-    pub(crate) fn expect(&mut self, now: Time, member: NodeId, next: Index) {
+    pub(crate) fn retain_for(&mut self, now: Time, member: NodeId, next: Index) {
         self.lagging.insert(member, Lagging { next, until: now + self.timeout });
     }
 
     /// Records that entries were sent. `end` is the last index of the log.
-    pub(crate) fn sent(&mut self, now: Time, sent: &Sent, end: Index) {
+    pub(crate) fn record_sent(&mut self, now: Time, sent: &Sent, end: Index) {
         let Sent { to: member, first, last, bytes: _ } = *sent;
         // If the log may have holes, new entries are sent alongside the missing entries, and do not show the member's progress.
         let known = self.lagging.get(&member).filter(|lagging| lagging.until > now);
@@ -53,14 +53,14 @@ impl LogRetention {
             return;
         }
         if last < end {
-            self.expect(now, member, last.next());
+            self.retain_for(now, member, last.next());
         } else {
             self.lagging.remove(&member);
         }
     }
 
     /// Returns the lowest index that a lagging member needs.
-    pub(crate) fn needed(&mut self, now: Time) -> Index {
+    pub(crate) fn lowest_needed(&mut self, now: Time) -> Index {
         self.lagging.retain(|_, lagging| lagging.until > now);
         self.lagging.values().map(|lagging| lagging.next).min().unwrap_or(NO_INDEX)
     }
@@ -80,31 +80,31 @@ mod tests {
     #[test]
     fn member_sent_end_of_log_stops_lagging() {
         let (now, mut retention) = (Time::ZERO, LogRetention::new(TIMEOUT));
-        retention.expect(now, PEER, Index(10));
-        retention.sent(now, &sent(10, 14), Index(20));
-        assert_eq!(retention.needed(now), Index(15));
-        retention.sent(now, &sent(12, 13), Index(20));
-        assert_eq!(retention.needed(now), Index(14), "that was lost, and is sent again");
-        retention.sent(now, &sent(14, 20), Index(20));
-        assert_eq!(retention.needed(now), NO_INDEX);
+        retention.retain_for(now, PEER, Index(10));
+        retention.record_sent(now, &sent(10, 14), Index(20));
+        assert_eq!(retention.lowest_needed(now), Index(15));
+        retention.record_sent(now, &sent(12, 13), Index(20));
+        assert_eq!(retention.lowest_needed(now), Index(14), "a retransmission lowers the needed index");
+        retention.record_sent(now, &sent(14, 20), Index(20));
+        assert_eq!(retention.lowest_needed(now), NO_INDEX);
     }
 
     #[test]
     fn sent_entries_beyond_hole_do_not_advance_member() {
         let (now, mut retention) = (Time::ZERO, LogRetention::new(TIMEOUT));
-        retention.expect(now, PEER, Index(10));
-        retention.sent(now, &sent(20, 20), Index(20));
-        assert_eq!(retention.needed(now), Index(10));
+        retention.retain_for(now, PEER, Index(10));
+        retention.record_sent(now, &sent(20, 20), Index(20));
+        assert_eq!(retention.lowest_needed(now), Index(10));
         let later = now + TIMEOUT;
-        retention.sent(later, &sent(30, 31), Index(40));
-        assert_eq!(retention.needed(later), Index(32), "what was so long ago counts no more");
+        retention.record_sent(later, &sent(30, 31), Index(40));
+        assert_eq!(retention.lowest_needed(later), Index(32), "an expired record is replaced");
     }
 
     #[test]
     fn member_without_sends_expires() {
         let mut retention = LogRetention::new(TIMEOUT);
-        retention.expect(Time::ZERO, PEER, Index(10));
-        assert_eq!(retention.needed(Time::ZERO + TIMEOUT / 2), Index(10));
-        assert_eq!(retention.needed(Time::ZERO + TIMEOUT), NO_INDEX);
+        retention.retain_for(Time::ZERO, PEER, Index(10));
+        assert_eq!(retention.lowest_needed(Time::ZERO + TIMEOUT / 2), Index(10));
+        assert_eq!(retention.lowest_needed(Time::ZERO + TIMEOUT), NO_INDEX);
     }
 }

@@ -9,7 +9,7 @@ use crate::replica::outputs::Action;
 /// Maximum number of pending snapshot requests.
 const REQUESTS_MAX: usize = 64;
 
-const NOTHING_YET: &str = "this node has nothing yet to take a snapshot of: it has applied no entry, its cluster is not bootstrapped, or it waits to be added";
+const NOTHING_APPLIED: &str = "this node has nothing yet to take a snapshot of: it has applied no entry, its cluster is not bootstrapped, or it waits to be added";
 
 /// The pending snapshot requests: each ticket, with the index that its snapshot must reach.
 #[derive(Debug, Default)]
@@ -26,7 +26,7 @@ impl Apply {
     pub(crate) fn take_snapshot(&mut self, ticket: u64, is_member: bool, cx: &mut Context) {
         let upto = self.queue.next().prev();
         let reason = if !is_member || upto == Index::ZERO {
-            NOTHING_YET
+            NOTHING_APPLIED
         } else if self.waiters.0.len() >= REQUESTS_MAX {
             "too many snapshot requests are pending; ask again later"
         } else {

@@ -127,7 +127,7 @@ mod tests {
     use super::*;
     use crate::fixtures::entry;
 
-    fn held(cache: &Cache) -> Vec<u64> {
+    fn cached_indexes(cache: &Cache) -> Vec<u64> {
         (0..100).filter(|index| cache.get(Index(*index)).is_some()).collect()
     }
 
@@ -136,27 +136,27 @@ mod tests {
         let mut cache = Cache::new(3 * (HEADER_BYTES + 10));
         (1..=6).for_each(|index| cache.put(entry(index, vec![0; 10])));
         cache.shrink(Index(2));
-        assert_eq!(held(&cache), [2, 3, 4, 5, 6]);
+        assert_eq!(cached_indexes(&cache), [2, 3, 4, 5, 6]);
         cache.shrink(Index(7));
-        assert_eq!(held(&cache), [4, 5, 6]);
+        assert_eq!(cached_indexes(&cache), [4, 5, 6]);
         cache.evict(Index(6));
-        assert_eq!(held(&cache), [6]);
+        assert_eq!(cached_indexes(&cache), [6]);
     }
 
     #[test]
     fn cache_holes_overwrites_and_truncation_keep_contents_correct() {
         let mut cache = Cache::new(1 << 20);
         [5, 7, 9, 7].into_iter().for_each(|index| cache.put(entry(index, vec![0; 10])));
-        assert_eq!(held(&cache), [5, 7, 9]);
+        assert_eq!(cached_indexes(&cache), [5, 7, 9]);
         assert_eq!(cache.bytes, 3 * (HEADER_BYTES + 10));
         cache.truncate_from(Index(8));
         cache.compact(Index(5));
-        assert_eq!(held(&cache), [7]);
+        assert_eq!(cached_indexes(&cache), [7]);
         cache.truncate_from(Index(1));
-        assert_eq!((held(&cache), cache.bytes), (vec![], 0));
+        assert_eq!((cached_indexes(&cache), cache.bytes), (vec![], 0));
         cache.put(entry(50, vec![0; 10]));
-        assert_eq!(held(&cache), [50]);
+        assert_eq!(cached_indexes(&cache), [50]);
         cache.put(entry(47, vec![0; 10]));
-        assert_eq!((held(&cache), cache.base), (vec![47, 50], Index(47)));
+        assert_eq!((cached_indexes(&cache), cache.base), (vec![47, 50], Index(47)));
     }
 }

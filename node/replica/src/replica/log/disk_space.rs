@@ -27,12 +27,12 @@ impl DiskSpaceMonitor {
     }
 
     /// Returns whether the log can accept these entries from another member.
-    pub(crate) fn can_take(&self, entries: &[Entry]) -> bool {
+    pub(crate) fn can_accept(&self, entries: &[Entry]) -> bool {
         if mutated("node/full-log-takes-commands") {
             return true;
         }
-        let is_large = |entry: &Entry| matches!(entry.kind, EntryKind::Commands | EntryKind::Sessions);
-        self.disk_space != DiskSpace::Spent || !entries.iter().any(is_large)
+        let has_commands = |entry: &Entry| matches!(entry.kind, EntryKind::Commands | EntryKind::Sessions);
+        self.disk_space != DiskSpace::Spent || !entries.iter().any(has_commands)
     }
 
     /// Records the log's free space, and warns the operator about a change.
@@ -79,7 +79,7 @@ mod tests {
         assert!(!space.is_transfer_due(&leader));
         space.set_disk_space(DiskSpace::Scarce, &mut leader);
         assert!(space.is_transfer_due(&leader) && !space.is_transfer_due(&leader));
-        assert_eq!(space.next_transfer(&context(2)), Time::MAX, "a follower has none to offer");
+        assert_eq!(space.next_transfer(&context(2)), Time::MAX, "a follower has no leadership to transfer");
         leader.now = space.next_transfer(&leader);
         assert!(space.is_transfer_due(&leader));
         space.set_disk_space(DiskSpace::Ample, &mut leader);

@@ -46,18 +46,18 @@ impl EntryBlocks {
         range: EntryRange,
         cache: &Cache,
     ) -> Result<Block, Option<Load>> {
-        if let Some((_, block)) = self.block.as_ref().filter(|(asked, _)| *asked == range) {
+        if let Some((_, block)) = self.block.as_ref().filter(|(requested, _)| *requested == range) {
             return Ok(block.clone());
         }
         if cache.get(range.first).is_some() {
             let entries = (range.first.0..=range.last.0).map_while(|index| cache.get(Index(index)));
-            let block = pack(&mut self.scratch, entries, range);
+            let block = encode_block(&mut self.scratch, entries, range);
             self.block = Some((range, block.clone()));
             return Ok(block);
         }
         if let Some(loaded) = self.loaded.remove(&to).filter(|entries| entries[0].index == range.first) {
             let entries = loaded.iter().take_while(|entry| entry.index <= range.last);
-            return Ok(pack(&mut self.scratch, entries, range));
+            return Ok(encode_block(&mut self.scratch, entries, range));
         }
         Err(self.loading.insert(to).then(|| Load {
             purpose: LoadPurpose::Peer(to),
@@ -73,7 +73,7 @@ impl EntryBlocks {
     }
 
     /// Stores the entries that the driver has read for the peer `to`.
-    pub(crate) fn loaded(&mut self, to: NodeId, epoch: u64, entries: Vec<Entry>) {
+    pub(crate) fn store_loaded(&mut self, to: NodeId, epoch: u64, entries: Vec<Entry>) {
         self.loading.remove(&to);
         if epoch == self.epoch && !entries.is_empty() {
             self.loaded.insert(to, entries);
@@ -81,7 +81,7 @@ impl EntryBlocks {
     }
 
     /// Discards the cached block if the write of entry `index` may have made it stale.
-    pub(crate) fn put(&mut self, index: Index) {
+    pub(crate) fn invalidate_block(&mut self, index: Index) {
         let mut overwritten = self.block.as_ref().is_some_and(|(_, block)| index <= block.last);
         overwritten &= !mutated("node/stale-block-shipped");
         if overwritten {
@@ -90,7 +90,7 @@ impl EntryBlocks {
     }
 
     /// Discards the cached block and all loaded entries after a truncation.
-    pub(crate) fn truncated(&mut self) {
+    pub(crate) fn invalidate_all(&mut self) {
         self.epoch += 1;
         if !mutated("node/stale-block-shipped") {
             self.block = None;
@@ -104,23 +104,23 @@ impl EntryBlocks {
 }
 
 /// Encodes as many consecutive entries as fit into `range.bytes_max`, and at least 1.
-fn pack<'a>(
+fn encode_block<'a>(
     out: &mut BytesMut,
     mut entries: impl Iterator<Item = &'a Entry> + Clone,
     range: EntryRange,
 ) -> Block {
     let (mut last, mut bytes) = (range.first, 0);
     let fits = |entry: &&Entry| {
-        let with_it = bytes + Attachment::encoded_len_max(entry);
-        let fits = entry.index <= last.next() && (with_it <= range.bytes_max || bytes == 0);
+        let bytes_with_entry = bytes + Attachment::encoded_len_max(entry);
+        let fits = entry.index <= last.next() && (bytes_with_entry <= range.bytes_max || bytes == 0);
         if fits {
-            (last, bytes) = (entry.index, with_it);
+            (last, bytes) = (entry.index, bytes_with_entry);
         }
         fits
     };
     let count = entries.clone().take_while(fits).count();
     let attachment = match entries.next() {
-        Some(alone) if count == 1 => Attachment::of(alone),
+        Some(only_entry) if count == 1 => Attachment::of(only_entry),
         first => {
             out.reserve(bytes);
             Attachment::of_many(first.into_iter().chain(entries).take(count), out)
@@ -134,11 +134,11 @@ mod tests {
     use super::*;
     use crate::fixtures::entry;
 
-    fn shipped(blocks: &mut EntryBlocks, cache: &Cache, bytes_max: usize) -> Vec<Entry> {
+    fn sent_entries(blocks: &mut EntryBlocks, cache: &Cache, bytes_max: usize) -> Vec<Entry> {
         let range = EntryRange { first: Index(1), last: Index(2), bytes_max };
-        let block = blocks.fill(NodeId(2), range, cache).expect("all of it is in memory");
+        let block = blocks.fill(NodeId(2), range, cache).expect("all entries are cached");
         let mut entries = Vec::new();
-        block.attachment.entries(&mut entries).expect("they are whole");
+        block.attachment.entries(&mut entries).expect("the entries decode");
         assert_eq!((block.first, Some(block.last)), (Index(1), entries.last().map(|entry| entry.index)));
         entries
     }
@@ -147,14 +147,14 @@ mod tests {
     fn cached_block_after_overwrite_or_truncation_is_discarded() {
         let (mut blocks, mut cache) = (EntryBlocks::default(), Cache::new(1 << 20));
         [entry(1, "a"), entry(2, "b")].into_iter().for_each(|entry| cache.put(entry));
-        assert_eq!(shipped(&mut blocks, &cache, 1 << 20), [entry(1, "a"), entry(2, "b")]);
+        assert_eq!(sent_entries(&mut blocks, &cache, 1 << 20), [entry(1, "a"), entry(2, "b")]);
         cache.put(entry(2, "c"));
-        blocks.put(Index(2));
-        assert_eq!(shipped(&mut blocks, &cache, 1 << 20), [entry(1, "a"), entry(2, "c")]);
+        blocks.invalidate_block(Index(2));
+        assert_eq!(sent_entries(&mut blocks, &cache, 1 << 20), [entry(1, "a"), entry(2, "c")]);
         cache.truncate_from(Index(2));
-        blocks.truncated();
+        blocks.invalidate_all();
         cache.put(entry(2, "d"));
-        assert_eq!(shipped(&mut blocks, &cache, 1 << 20), [entry(1, "a"), entry(2, "d")]);
+        assert_eq!(sent_entries(&mut blocks, &cache, 1 << 20), [entry(1, "a"), entry(2, "d")]);
     }
 
     #[test]
@@ -163,7 +163,7 @@ mod tests {
         let both = entries.iter().map(Attachment::encoded_len_max).sum::<usize>();
         entries.into_iter().for_each(|entry| cache.put(entry));
         for (bytes_max, count) in [(both, 2), (both - 1, 1), (1, 1)] {
-            assert_eq!(shipped(&mut EntryBlocks::default(), &cache, bytes_max).len(), count);
+            assert_eq!(sent_entries(&mut EntryBlocks::default(), &cache, bytes_max).len(), count);
         }
     }
 
@@ -171,9 +171,9 @@ mod tests {
     fn loaded_entries_after_truncation_are_discarded() {
         let (mut blocks, cache) = (EntryBlocks::default(), Cache::new(1 << 20));
         let range = EntryRange { first: Index(1), last: Index(1), bytes_max: 1 << 20 };
-        let load = blocks.fill(NodeId(2), range, &cache).unwrap_err().expect("it is on disk only");
-        blocks.truncated();
-        blocks.loaded(NodeId(2), load.epoch, vec![entry(1, "a")]);
-        assert!(blocks.fill(NodeId(2), range, &cache).is_err(), "it is read again");
+        let load = blocks.fill(NodeId(2), range, &cache).unwrap_err().expect("the entry is not cached");
+        blocks.invalidate_all();
+        blocks.store_loaded(NodeId(2), load.epoch, vec![entry(1, "a")]);
+        assert!(blocks.fill(NodeId(2), range, &cache).is_err(), "the entry is read again");
     }
 }

@@ -49,13 +49,13 @@ impl<M> LogState<M> {
         for op in batch.ops() {
             match op {
                 Op::Put(entry) => {
-                    self.blocks.put(entry.index);
+                    self.blocks.invalidate_block(entry.index);
                     self.writes.put(seq, entry.index);
                     self.cache.put(entry.clone());
                 }
                 Op::TruncateFrom(from) => {
-                    assert!(*from > self.commit, "what is committed is never truncated");
-                    self.blocks.truncated();
+                    assert!(*from > self.commit, "a committed entry is never truncated");
+                    self.blocks.invalidate_all();
                     if !mutated("node/truncated-entries-stay-cached") {
                         self.cache.truncate_from(*from);
                     }

@@ -70,8 +70,9 @@ impl<M> WritePipeline<M> {
 
     /// Takes the next batch to submit. Returns `None` if nothing is queued or too much is in flight.
     pub fn next_write(&mut self) -> Option<(WriteSeq, Batch)> {
-        let has_enough = self.in_flight.len() >= IN_FLIGHT_MAX || self.in_flight_bytes >= IN_FLIGHT_BYTES_MAX;
-        if self.queued.is_empty() || has_enough {
+        let is_saturated =
+            self.in_flight.len() >= IN_FLIGHT_MAX || self.in_flight_bytes >= IN_FLIGHT_BYTES_MAX;
+        if self.queued.is_empty() || is_saturated {
             return None;
         }
         let mut is_idle = self.in_flight.is_empty();
@@ -81,7 +82,8 @@ impl<M> WritePipeline<M> {
             self.in_flight.push_back((self.queued_seq, bytes));
             self.in_flight_bytes += bytes;
         } else if is_idle {
-            // A storage may defer hints, and report them only with the next write. So no message may wait for a hint.
+            // The batch holds only hints, such as the commit watermark, which need no sync. A storage may defer hints, and report
+            // them only with the next write. So no message may wait for a hint.
             self.durable = self.queued_seq;
         } else {
             return None;
@@ -91,7 +93,7 @@ impl<M> WritePipeline<M> {
 
     /// Records that all writes up to `seq` are durable.
     pub fn durable(&mut self, seq: WriteSeq) {
-        assert!(seq <= self.queued_seq, "the storage reports durable only what it was given");
+        assert!(seq <= self.queued_seq, "the storage reports only submitted writes as durable");
         self.durable = self.durable.max(seq);
         while let Some((_, bytes)) = self.in_flight.front().filter(|(write, _)| *write <= seq) {
             self.in_flight_bytes -= bytes;

@@ -100,9 +100,9 @@ impl LogClock {
         let (node, incarnation) = (cx.identity.node, cx.identity.incarnation);
         self.polled_in = cx.engine_status.generation;
         let others = members.voters().iter().copied().filter(|voter| *voter != node);
-        let is_over =
+        let has_all_reports =
             self.timekeeper.is_settled(cx.now) || self.timekeeper.has_accurate_reports(others.clone());
-        self.query_at = cx.now + cx.config.heartbeat * if is_over { POLL_HEARTBEATS } else { 1 };
+        self.query_at = cx.now + cx.config.heartbeat * if has_all_reports { POLL_HEARTBEATS } else { 1 };
         for voter in others {
             cx.send(voter, PeerMessage::Clocks(ClockMessage::Query { incarnation, asked: cx.now }));
         }
@@ -124,14 +124,14 @@ impl LogClock {
     #[cold]
     fn is_time_tick_due(&mut self, members: &Membership, may_have_sessions: bool, cx: &Context) -> bool {
         let Some(time) = self.log_time(cx.now) else { return false };
-        let is_first = || members.voters().first() == Some(&cx.identity.node);
-        let writes = cx.leads() || cx.engine_status.role == Role::Peer && is_first();
+        let is_first_voter = || members.voters().first() == Some(&cx.identity.node);
+        let is_proposer = cx.leads() || cx.engine_status.role == Role::Peer && is_first_voter();
         let idle = &mut self.idle;
         if idle.since == LogTime::ZERO {
             *idle = IdlePeriod { since: time, wait_ms: FIRST_TICK_MS, has_sessions: may_have_sessions };
         }
         let is_needed = idle.has_sessions && idle.wait_ms <= TICK_INTERVAL_MAX_MS;
-        let is_due = writes && is_needed && time.millis_since(idle.since) >= idle.wait_ms;
+        let is_due = is_proposer && is_needed && time.millis_since(idle.since) >= idle.wait_ms;
         if is_due {
             idle.wait_ms = idle.wait_ms.saturating_mul(2);
         }
@@ -163,8 +163,8 @@ impl LogClock {
             ClockMessage::Reading { asked, reading, .. } => {
                 self.timekeeper.record_reading(from, asked, cx.now, reading);
                 let skews = self.timekeeper.skews(cx.now, cx.wall, members, from);
-                let is_other_right = self.check_own_skew(skews, cx);
-                is_other_right && self.is_transfer_due(can_transfer, cx)
+                let is_peer_correct = self.check_own_skew(skews, cx);
+                is_peer_correct && self.is_transfer_due(can_transfer, cx)
             }
         }
     }
@@ -173,23 +173,23 @@ impl LogClock {
     /// and of a peer's clock from the median. Returns whether the peer's clock is correct.
     fn check_own_skew(&mut self, skews: Option<(i64, i64)>, cx: &mut Context) -> bool {
         let Some((ahead_ms, other_ahead_ms)) = skews else { return false };
-        let (off, off_max) = (Duration::from_millis(ahead_ms.unsigned_abs()), cx.config.clock_ahead_max);
+        let (skew, skew_max) = (Duration::from_millis(ahead_ms.unsigned_abs()), cx.config.clock_ahead_max);
         match self.skew {
-            None if off > off_max => {
-                let (seconds, where_to) = (off.as_secs(), if ahead_ms > 0 { "ahead of" } else { "behind" });
+            None if skew > skew_max => {
+                let (seconds, direction) = (skew.as_secs(), if ahead_ms > 0 { "ahead of" } else { "behind" });
                 cx.warn(format!(
-                    "this node's wall clock is {seconds} s {where_to} those of the other members; set it right, \
+                    "this node's wall clock is {seconds} s {direction} those of the other members; set it right, \
                      and see that it is kept so (NTP). Log time follows the other members' clocks"
                 ));
                 self.skew = Some(Skew::default());
             }
-            Some(_) if off <= off_max / 2 => {
+            Some(_) if skew <= skew_max / 2 => {
                 cx.warn("this node's wall clock agrees with those of the other members again".to_owned());
                 self.skew = None;
             }
             _ => {}
         }
-        Duration::from_millis(other_ahead_ms.unsigned_abs()) <= off_max / 2
+        Duration::from_millis(other_ahead_ms.unsigned_abs()) <= skew_max / 2
     }
 
     /// Returns whether this node is a leader with a skewed clock whose transfer backoff has passed. If so, starts the next backoff.
@@ -199,13 +199,13 @@ impl LogClock {
             skew.has_transferred = skew.attempts > 0;
             return false;
         }
-        let asks = can_transfer && cx.now >= skew.query_at;
-        if asks {
+        let is_due = can_transfer && cx.now >= skew.query_at;
+        if is_due {
             let backoff = TRANSFER_BACKOFF << skew.attempts.min(TRANSFER_DOUBLINGS_MAX);
             skew.query_at = cx.now + cx.config.election_timeout_max.saturating_mul(backoff);
             skew.attempts = skew.attempts.saturating_add(1);
         }
-        asks
+        is_due
     }
 }
 

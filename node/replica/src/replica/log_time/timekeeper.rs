@@ -43,19 +43,19 @@ const EARLIEST_VALID_MS: u64 = 1_577_836_800_000;
 struct Offset(i64);
 
 impl Offset {
-    fn of(shown: LogTime, now: Time) -> Self {
-        let shown = i64::try_from(shown.0).unwrap_or(i64::MAX).saturating_mul(1000);
-        Self(shown.saturating_sub(micros(now)))
+    fn of(reading_time: LogTime, now: Time) -> Self {
+        let reading_time = i64::try_from(reading_time.0).unwrap_or(i64::MAX).saturating_mul(1000);
+        Self(reading_time.saturating_sub(micros(now)))
     }
 
-    fn shows(self, now: Time) -> LogTime {
+    fn time_at(self, now: Time) -> LogTime {
         LogTime(u64::try_from(self.0.saturating_add(micros(now)) / 1000).unwrap_or_default())
     }
 
-    /// Returns the monotonic time at which this clock shows `shown`.
-    fn when(self, shown: LogTime) -> Time {
-        let shown = i64::try_from(shown.0).unwrap_or(i64::MAX).saturating_mul(1000);
-        Time(u64::try_from(shown.saturating_sub(self.0)).unwrap_or_default().saturating_mul(1000))
+    /// Returns the monotonic time at which this clock shows `reading_time`.
+    fn monotonic_time_of(self, reading_time: LogTime) -> Time {
+        let reading_time = i64::try_from(reading_time.0).unwrap_or(i64::MAX).saturating_mul(1000);
+        Time(u64::try_from(reading_time.saturating_sub(self.0)).unwrap_or_default().saturating_mul(1000))
     }
 
     const fn ahead_of(self, other: Self) -> i64 {
@@ -81,7 +81,7 @@ struct ClockOffsets {
 pub(crate) struct Timekeeper {
     node: NodeId,
     /// The time at which log time settles, some time after a majority has reported. Until then, every report sets log time again.
-    settles: Option<Time>,
+    settles_at: Option<Time>,
     wall: Offset,
     others: BTreeMap<NodeId, ClockOffsets>,
     /// This member's log time. `None` until a majority of voters has reported.
@@ -91,7 +91,7 @@ pub(crate) struct Timekeeper {
     /// Whether the outstanding reports can no longer change log time.
     has_enough_reports: bool,
     /// The time of the last correction.
-    corrected: Time,
+    corrected_at: Time,
     /// Whether a report has arrived before log time settled, and has not been applied yet.
     has_new_report: bool,
     /// The highest time in the log. Log time never falls behind it.
@@ -105,7 +105,7 @@ impl Timekeeper {
         if mutated("node/own-clock-believed") {
             log = log.and(Some(self.wall));
         }
-        log.map(|log| log.shows(now).max(self.newest))
+        log.map(|log| log.time_at(now).max(self.newest))
     }
 
     /// Returns the readings that this member reports to its peers.
@@ -117,17 +117,17 @@ impl Timekeeper {
     /// Records a peer's readings, which respond to a query that was sent at `asked`.
     pub(crate) fn record_reading(&mut self, from: NodeId, asked: Time, now: Time, reading: ClockReading) {
         let known = self.others.get(&from).and_then(|reported| reported.wall).zip(reading.wall);
-        let took = now.since(asked);
-        let then = match known {
-            _ if took <= ROUND_TRIP_MAX => asked + took / 2,
+        let round_trip = now.since(asked);
+        let read_at = match known {
+            _ if round_trip <= ROUND_TRIP_MAX => asked + round_trip / 2,
             // One of the 2 processes was paused. The peer's wall clock, compared with its earlier report, shows when it responded.
-            Some((before, wall)) => before.when(wall).max(asked).min(now),
+            Some((before, wall)) => before.monotonic_time_of(wall).max(asked).min(now),
             None => now,
         };
         self.has_new_report |= !self.is_settled(now);
-        let offset = |shown| Offset::of(shown, then);
+        let offset = |reading_time| Offset::of(reading_time, read_at);
         let (wall, log) = (reading.wall.map(offset), reading.log.map(offset));
-        self.others.insert(from, ClockOffsets { wall, log, is_accurate: took <= ROUND_TRIP_MAX });
+        self.others.insert(from, ClockOffsets { wall, log, is_accurate: round_trip <= ROUND_TRIP_MAX });
     }
 
     /// Records that an entry or a snapshot has the log time `time`.
@@ -149,7 +149,7 @@ impl Timekeeper {
         timeout: Duration,
     ) {
         self.node = node;
-        if self.log.is_none() || now >= self.corrected + CORRECTION_INTERVAL || self.has_new_report {
+        if self.log.is_none() || now >= self.corrected_at + CORRECTION_INTERVAL || self.has_new_report {
             self.correct(now, wall, members, timeout);
         }
     }
@@ -157,8 +157,8 @@ impl Timekeeper {
     /// Sets log time from the reports until it has settled. Afterwards, slews or steps it towards the median.
     #[cold]
     fn correct(&mut self, now: Time, wall: LogTime, members: &Membership, timeout: Duration) {
-        let passed = now.since(self.corrected);
-        (self.corrected, self.has_new_report) = (now, false);
+        let elapsed = now.since(self.corrected_at);
+        (self.corrected_at, self.has_new_report) = (now, false);
         self.wall = Offset::of(wall, now);
         self.others.retain(|node, _| members.contains(*node));
         let (median, is_majority) = self.median_wall(now, members);
@@ -166,10 +166,10 @@ impl Timekeeper {
         let newest = Offset::of(self.newest, now);
         let Some(log) = self.log.filter(|_| self.is_settled(now)) else {
             if members.quorum_holds(|node| node == self.node || self.others.contains_key(&node)) {
-                let settles = now + timeout;
-                self.settles = Some(self.settles.map_or(settles, |before| before.min(settles)));
+                let settles_at = now + timeout;
+                self.settles_at = Some(self.settles_at.map_or(settles_at, |before| before.min(settles_at)));
                 self.is_majority_based = is_majority || majority_log_time.is_some();
-                self.has_enough_reports = self.can_miss_others(members) || is_of_majority;
+                self.has_enough_reports = self.can_ignore_missing_reports(members) || is_of_majority;
                 self.log = Some(majority_log_time.unwrap_or(median).max(newest));
             }
             return;
@@ -185,8 +185,8 @@ impl Timekeeper {
         } else if behind >= STEP_MICROS {
             median
         } else {
-            let most = micros(Time::ZERO + passed) / SLEW_DIVISOR;
-            Offset(log.0.saturating_add(behind.clamp(-most, most)))
+            let slew_max = micros(Time::ZERO + elapsed) / SLEW_DIVISOR;
+            Offset(log.0.saturating_add(behind.clamp(-slew_max, slew_max)))
         };
         self.log = Some(corrected.max(newest));
         self.is_majority_based |= is_majority && behind.saturating_abs() < SYNCED_MICROS;
@@ -194,7 +194,7 @@ impl Timekeeper {
 
     /// Returns whether the missing reports cannot change the result, because all voters have reported or a majority of clocks agrees.
     /// Release 0.1.0 reports no clocks, so there is also nothing to wait for if a voter runs it.
-    fn can_miss_others(&self, members: &Membership) -> bool {
+    fn can_ignore_missing_reports(&self, members: &Membership) -> bool {
         self.others.values().any(|reported| reported.wall.is_none())
             || members.voters().iter().all(|voter| self.wall_of(*voter).is_some())
             || agreed(members, |voter| self.wall_of(voter)).is_some()
@@ -212,7 +212,7 @@ impl Timekeeper {
 
     /// Returns whether log time has settled. From then on it is only corrected.
     pub(crate) fn is_settled(&self, now: Time) -> bool {
-        self.settles.is_some_and(|settles| now >= settles)
+        self.settles_at.is_some_and(|settles_at| now >= settles_at)
     }
 
     /// Returns the offsets in milliseconds of this member's wall clock and of `other`'s wall clock from the median. Positive means ahead.
@@ -237,31 +237,34 @@ impl Timekeeper {
 
     /// Returns the median of the voters' wall clocks, and whether a majority has reported a clock.
     fn median_wall(&self, now: Time, members: &Membership) -> (Offset, bool) {
-        let is_set = |wall: &Offset| wall.shows(now).0 >= EARLIEST_VALID_MS;
-        let of = |voter| self.wall_of(voter).filter(is_set);
+        let is_set = |wall: &Offset| wall.time_at(now).0 >= EARLIEST_VALID_MS;
+        let offset_of = |voter| self.wall_of(voter).filter(is_set);
         // A time that a majority agrees on is correct, whichever voter is missing. As a last resort, use the local clock.
-        let is_missing = members.voters().iter().any(|voter| of(*voter).is_none());
-        let agreed = if is_missing { agreed(members, of) } else { None };
-        agreed.map(|agreed| (agreed, true)).or_else(|| median(members, of)).unwrap_or((self.wall, false))
+        let is_missing = members.voters().iter().any(|voter| offset_of(*voter).is_none());
+        let agreed = if is_missing { agreed(members, offset_of) } else { None };
+        agreed
+            .map(|agreed| (agreed, true))
+            .or_else(|| median(members, offset_of))
+            .unwrap_or((self.wall, false))
     }
 
     /// Returns the median log time of the voters whose log time is based on a majority, and whether those voters are a majority.
     fn majority_log_time(&self, now: Time, members: &Membership) -> (Option<Offset>, bool) {
         let own = self.log.filter(|_| self.is_majority_based && self.is_settled(now));
-        let of = |voter| if voter == self.node { own } else { self.others.get(&voter)?.log };
-        median(members, of)
+        let offset_of = |voter| if voter == self.node { own } else { self.others.get(&voter)?.log };
+        median(members, offset_of)
             .map_or((None, false), |(majority_log_time, is_majority)| (Some(majority_log_time), is_majority))
     }
 }
 
 /// Returns the offset that a majority of the voters reports within [`AGREEMENT_MICROS`], if there is one.
-fn agreed(members: &Membership, of: impl Fn(NodeId) -> Option<Offset>) -> Option<Offset> {
-    let mut reported: Vec<Offset> = members.voters().iter().filter_map(|voter| of(*voter)).collect();
+fn agreed(members: &Membership, offset_of: impl Fn(NodeId) -> Option<Offset>) -> Option<Offset> {
+    let mut reported: Vec<Offset> = members.voters().iter().filter_map(|voter| offset_of(*voter)).collect();
     reported.sort_unstable();
     let agrees =
         |first: Offset, reported: Offset| reported >= first && reported.ahead_of(first) <= AGREEMENT_MICROS;
     let first = *reported.iter().find(|first| {
-        members.quorum_holds(|node| of(node).is_some_and(|reported| agrees(**first, reported)))
+        members.quorum_holds(|node| offset_of(node).is_some_and(|reported| agrees(**first, reported)))
     })?;
     reported.retain(|reported| agrees(first, *reported));
     reported.get((reported.len() - 1) / 2).copied()
@@ -269,13 +272,13 @@ fn agreed(members: &Membership, of: impl Fn(NodeId) -> Option<Offset>) -> Option
 
 /// Returns the median of the voters' reports, and whether a majority has reported. If reports are missing, a lower value is chosen. So the
 /// result is never ahead of all correct clocks, as long as a majority of all clocks is correct.
-fn median(members: &Membership, of: impl Fn(NodeId) -> Option<Offset>) -> Option<(Offset, bool)> {
-    let mut reported: Vec<Offset> = members.voters().iter().filter_map(|voter| of(*voter)).collect();
+fn median(members: &Membership, offset_of: impl Fn(NodeId) -> Option<Offset>) -> Option<(Offset, bool)> {
+    let mut reported: Vec<Offset> = members.voters().iter().filter_map(|voter| offset_of(*voter)).collect();
     reported.sort_unstable();
     let last = reported.len().checked_sub(1)?;
     let wrong_max = (members.voters().len() - 1) / 2;
     let median = *reported.get((last / 2).min(last.saturating_sub(wrong_max)))?;
-    Some((median, members.quorum_holds(|node| of(node).is_some())))
+    Some((median, members.quorum_holds(|node| offset_of(node).is_some())))
 }
 
 #[cfg(test)]

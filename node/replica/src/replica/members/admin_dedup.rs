@@ -39,8 +39,8 @@ pub(crate) enum RequestState {
 
 impl AdminDedup {
     /// Registers a request, unless it is known. Returns its previous state.
-    pub(crate) fn take(&mut self, request: ProposalId, members: &Membership) -> RequestState {
-        let recent = self.0.of(request.node, request.incarnation, members);
+    pub(crate) fn register(&mut self, request: ProposalId, members: &Membership) -> RequestState {
+        let recent = self.0.get_or_insert(request.node, request.incarnation, members);
         let sequence = request.sequence & !FORCED; // forced and unforced requests share one counter
         match recent.outcomes.get(&sequence) {
             Some(None) => RequestState::InProgress,
@@ -54,8 +54,13 @@ impl AdminDedup {
     }
 
     /// Records the outcome of a request.
-    pub(crate) fn ended(&mut self, request: ProposalId, outcome: AdminOutcome, members: &Membership) {
-        let recent = self.0.of(request.node, request.incarnation, members);
+    pub(crate) fn record_outcome(
+        &mut self,
+        request: ProposalId,
+        outcome: AdminOutcome,
+        members: &Membership,
+    ) {
+        let recent = self.0.get_or_insert(request.node, request.incarnation, members);
         recent.insert(request.sequence & !FORCED, Some(outcome));
     }
 }
@@ -84,40 +89,44 @@ mod tests {
         ProposalId { node: NodeId(2), incarnation: Incarnation(1), sequence }
     }
 
-    fn take(dedup: &mut AdminDedup, sequence: u64) -> RequestState {
-        dedup.take(request(sequence), &Membership::default())
+    fn register(dedup: &mut AdminDedup, sequence: u64) -> RequestState {
+        dedup.register(request(sequence), &Membership::default())
     }
 
     #[test]
     fn duplicate_request_returns_cached_outcome() {
         let mut dedup = AdminDedup::default();
-        assert_eq!(take(&mut dedup, 2), RequestState::New);
-        assert_eq!(take(&mut dedup, 2), RequestState::InProgress);
-        assert_eq!(take(&mut dedup, 1), RequestState::New, "it was overtaken, or lost at first");
-        dedup.ended(request(2), AdminOutcome::Done, &Membership::default());
-        assert_eq!(take(&mut dedup, 2), RequestState::Ended(AdminOutcome::Done));
-        assert_eq!(take(&mut dedup, 2), RequestState::Ended(AdminOutcome::Done));
+        assert_eq!(register(&mut dedup, 2), RequestState::New);
+        assert_eq!(register(&mut dedup, 2), RequestState::InProgress);
+        assert_eq!(register(&mut dedup, 1), RequestState::New, "requests may arrive out of order");
+        dedup.record_outcome(request(2), AdminOutcome::Done, &Membership::default());
+        assert_eq!(register(&mut dedup, 2), RequestState::Ended(AdminOutcome::Done));
+        assert_eq!(register(&mut dedup, 2), RequestState::Ended(AdminOutcome::Done));
         let of_another_incarnation = ProposalId { incarnation: Incarnation(9), ..request(2) };
-        assert_eq!(dedup.take(of_another_incarnation, &Membership::default()), RequestState::New);
+        assert_eq!(dedup.register(of_another_incarnation, &Membership::default()), RequestState::New);
     }
 
     #[test]
     fn evicted_request_is_never_accepted_again() {
         let mut dedup = AdminDedup::default();
-        assert_eq!(take(&mut dedup, 1), RequestState::New);
+        assert_eq!(register(&mut dedup, 1), RequestState::New);
         for sequence in 2..=CACHED_MAX as u64 + 2 {
-            take(&mut dedup, sequence);
-            dedup.ended(request(sequence), AdminOutcome::NotTaken, &Membership::default());
+            register(&mut dedup, sequence);
+            dedup.record_outcome(request(sequence), AdminOutcome::NotTaken, &Membership::default());
         }
-        assert_eq!(take(&mut dedup, 1), RequestState::InProgress, "the oldest request is still in progress");
+        assert_eq!(
+            register(&mut dedup, 1),
+            RequestState::InProgress,
+            "the oldest request is still in progress"
+        );
         for evicted_upto in [2, 3] {
-            assert_eq!(take(&mut dedup, evicted_upto), RequestState::Ended(AdminOutcome::Unknown));
+            assert_eq!(register(&mut dedup, evicted_upto), RequestState::Ended(AdminOutcome::Unknown));
         }
-        assert_eq!(take(&mut dedup, 4), RequestState::Ended(AdminOutcome::NotTaken));
+        assert_eq!(register(&mut dedup, 4), RequestState::Ended(AdminOutcome::NotTaken));
         // The cache is bounded even if all requests are in progress.
         let mut busy = AdminDedup::default();
-        (1..=1000).for_each(|sequence| drop(take(&mut busy, sequence)));
+        (1..=1000).for_each(|sequence| drop(register(&mut busy, sequence)));
         assert_eq!(busy.0.values().map(|recent| recent.outcomes.len()).sum::<usize>(), CACHED_MAX);
-        assert_eq!(take(&mut busy, 1), RequestState::Ended(AdminOutcome::Unknown));
+        assert_eq!(register(&mut busy, 1), RequestState::Ended(AdminOutcome::Unknown));
     }
 }

@@ -103,11 +103,11 @@ impl AdminRequests {
     }
 
     pub(crate) fn next_deadline(&self) -> Time {
-        let ends = self.pending.values().map(|pending| match pending.forwarded_to {
+        let deadlines = self.pending.values().map(|pending| match pending.forwarded_to {
             Some(_) => pending.outcome_deadline.min(pending.resend_at).min(self.leaderless_deadline),
             None => pending.leader_deadline.min(self.backoff.ends_at()),
         });
-        ends.fold(self.checks.next_deadline(), Time::min)
+        deadlines.fold(self.checks.next_deadline(), Time::min)
     }
 
     /// Schedules a retry under a new ID, after a backoff. Call it only for a request that certainly did not take effect.
@@ -122,7 +122,7 @@ impl AdminRequests {
 
 impl AdminRequests {
     /// Accepts an admin request, unless the engine does not support it or too many are pending. `ticket` is returned with the outcome.
-    pub(crate) fn take(
+    pub(crate) fn submit(
         &mut self,
         request: AdminRequest,
         is_forced: bool,
@@ -175,7 +175,7 @@ impl AdminRequests {
 
     /// Fails the requests that have timed out, and resends those without a response. `removed` is the index of the entry that removed this
     /// node, if any. Returns the sequence numbers of the requests that still have to be forwarded to the leader.
-    pub(crate) fn run(
+    pub(crate) fn advance(
         &mut self,
         effective: &Membership,
         removed: Option<Index>,
@@ -190,8 +190,8 @@ impl AdminRequests {
         if !self.backoff.is_over(cx.now) {
             return Vec::new();
         }
-        let open = self.pending.iter().filter(|(_, pending)| pending.forwarded_to.is_none());
-        open.map(|(sequence, _)| *sequence).collect()
+        let unforwarded = self.pending.iter().filter(|(_, pending)| pending.forwarded_to.is_none());
+        unforwarded.map(|(sequence, _)| *sequence).collect()
     }
 
     /// Fails the requests whose deadline for a leader or for an outcome has passed.
@@ -266,7 +266,7 @@ impl AdminRequests {
     }
 
     /// Completes a request of this incarnation with `outcome`, or schedules its retry.
-    fn ended(&mut self, sequence: u64, outcome: AdminOutcome, cx: &mut Context) {
+    fn complete(&mut self, sequence: u64, outcome: AdminOutcome, cx: &mut Context) {
         let result = match outcome {
             AdminOutcome::Done => Ok(()),
             AdminOutcome::NotTaken => return self.retry(sequence, cx.now + cx.config.heartbeat / 4),
@@ -304,8 +304,8 @@ impl<O> Members<O> {
     pub(crate) fn admin_request_ended(&mut self, sequence: u64, outcome: AdminOutcome, cx: &mut Context) {
         match sequence {
             ADMIN => self.admin.is_transferring = false,
-            ADDRESSES => self.peers.records.recorded(&outcome, cx),
-            _ => self.admin.ended(sequence, outcome, cx),
+            ADDRESSES => self.peers.records.handle_outcome(&outcome, cx),
+            _ => self.admin.complete(sequence, outcome, cx),
         }
     }
 }
@@ -320,7 +320,7 @@ fn unsupported(request: &AdminRequest, capabilities: Capabilities) -> Option<&'s
     }
 }
 
-const LEADER_LOST: &str = "the leader that had begun with it lost leadership; check the current members";
+const LEADER_LOST: &str = "the leader that began the change lost leadership; check the current members";
 const CUT_OFF: &str = "this node has no leader to ask for the outcome; check the current members";
 
 #[cfg(test)]
@@ -332,7 +332,7 @@ mod tests {
     fn forwarded() -> (AdminRequests, u64, Context) {
         let (mut requests, mut cx) = (AdminRequests::new(), context(2));
         requests.queue(AdminRequest::Promote { node: NodeId(3) }, false, 7, &cx);
-        let sequence = requests.run(&Membership::default(), None, &mut cx)[0];
+        let sequence = requests.advance(&Membership::default(), None, &mut cx)[0];
         assert_eq!(requests.forward_to_leader(sequence, &mut cx), None);
         (requests, sequence, cx)
     }
@@ -340,12 +340,14 @@ mod tests {
     #[test]
     fn request_not_taken_is_retried_under_new_id() {
         let (mut requests, sequence, mut cx) = forwarded();
-        requests.ended(sequence, AdminOutcome::NotTaken, &mut cx);
-        assert!(requests.run(&Membership::default(), None, &mut cx).is_empty(), "after a backoff");
+        requests.complete(sequence, AdminOutcome::NotTaken, &mut cx);
+        assert!(requests.advance(&Membership::default(), None, &mut cx).is_empty(), "after a backoff");
         cx.now = cx.now + cx.config.heartbeat;
-        let [again] = requests.run(&Membership::default(), None, &mut cx)[..] else { panic!("one request") };
+        let [again] = requests.advance(&Membership::default(), None, &mut cx)[..] else {
+            panic!("expected 1 request")
+        };
         assert_ne!(again, sequence);
-        requests.ended(again, AdminOutcome::Done, &mut cx);
+        requests.complete(again, AdminOutcome::Done, &mut cx);
         assert_eq!(cx.actions, [Action::AnswerAdmin(7, Ok(()))]);
     }
 
@@ -353,10 +355,10 @@ mod tests {
     fn forwarded_request_without_leader_has_unknown_outcome() {
         let (mut requests, _, mut cx) = forwarded();
         cx.engine_status.leader = None;
-        requests.run(&Membership::default(), None, &mut cx);
+        requests.advance(&Membership::default(), None, &mut cx);
         assert_eq!(requests.next_deadline(), cx.now + cx.config.election_timeout_max);
         cx.now = cx.now + cx.config.request_deadline;
-        requests.run(&Membership::default(), None, &mut cx);
+        requests.advance(&Membership::default(), None, &mut cx);
         let unknown = Err(Error::OutcomeUnknown { reason: CUT_OFF });
         assert_eq!(cx.actions, [Action::AnswerAdmin(7, unknown)]);
     }

@@ -25,9 +25,9 @@ use consensus_api::{
 };
 
 use self::decision::BootstrapDecision;
-use crate::message::given_state::GivenState;
 use crate::message::hello::Hello;
 use crate::message::peer_message::{PeerMessage, StoreVerdict};
+use crate::message::state_checksum::StateChecksum;
 use crate::origin::Origin;
 use crate::origin::initial_state::InitialState;
 use crate::replica::context::Context;
@@ -45,7 +45,7 @@ pub(crate) struct Bootstrap<O> {
     /// The other initial members that have responded to this store.
     responded: BTreeMap<NodeId, Response>,
     /// The checksums of the initial states of members that run version 0.1.1.
-    pub(crate) checksums: BTreeMap<NodeId, GivenState>,
+    pub(crate) checksums: BTreeMap<NodeId, StateChecksum>,
     /// Whether all other initial members have responded with a hello and with the same state.
     pub(crate) is_ready: bool,
     /// Set while the snapshot of the initial state is being written.
@@ -79,21 +79,21 @@ impl<O: Clone> Bootstrap<O> {
         summary: &LogSummary,
         snapshot: Option<&SnapshotMark>,
     ) -> Option<Self> {
-        let begins = summary.snapshot.clone().unwrap_or_else(|| SnapshotMark {
+        let first_mark = summary.snapshot.clone().unwrap_or_else(|| SnapshotMark {
             membership: setup.founders.clone(),
             ..SnapshotMark::default()
         });
         let is_new = summary.hard_state.is_none()
             && summary.runs().is_empty()
-            && snapshot.is_none_or(|snapshot| snapshot.index == begins.index);
-        let initial = &begins.membership;
+            && snapshot.is_none_or(|snapshot| snapshot.index == first_mark.index);
+        let initial = &first_mark.membership;
         let knows_all = initial.voters().iter().all(|member| initial.store(*member).is_some());
         if !is_new || knows_all || !initial.is_voter(identity.node) {
             return None;
         }
         let (mut summary, state) =
-            (summary.clone(), InitialState { index: begins.index, ..InitialState::BLANK });
-        summary.snapshot = Some(begins);
+            (summary.clone(), InitialState { index: first_mark.index, ..InitialState::BLANK });
+        summary.snapshot = Some(first_mark);
         let warn_at = setup.now + setup.timing.election_timeout_max;
         let (setup, query_interval) = (setup.clone(), setup.timing.heartbeat);
         Some(Self {
@@ -152,7 +152,7 @@ impl<O: Clone> Bootstrap<O> {
 
     /// Returns the warning that explains why this node cannot vote yet, with the remedy. `mismatched` have a different initial state.
     fn warning_text(&self, mismatched: &[NodeId]) -> String {
-        let given = names(self.initial().voters());
+        let initial_ids = names(self.initial().voters());
         if let others @ [_, ..] = mismatched {
             return format!(
                 "the cluster is not bootstrapped: this node was given another state than the initial members {}; give all the same \
@@ -168,25 +168,25 @@ impl<O: Clone> Bootstrap<O> {
                 members they wait for"
             );
         }
-        let (missing, them) = match &self.missing()[..] {
-            [one] => (format!("node {one} has"), "it"),
+        let (missing, pronoun) = match &self.missing()[..] {
+            [only] => (format!("node {only} has"), "it"),
             several => (format!("nodes {} have", names(several)), "them"),
         };
         if let Some(other) = self.differs {
             return format!(
-                "node {other} was given other initial members than this node ({given}): start all of them with the same list, or, if \
+                "node {other} was given other initial members than this node ({initial_ids}): start all of them with the same list, or, if \
                 the others have bootstrapped the cluster without this one, add it there"
             );
         }
         if let Some(other) = self.bootstrapped_by.or_else(|| self.ready_member()) {
             return format!(
                 "node {other} has a response from all its initial members, and {missing} not answered this node, which was given the \
-                members {given}: if the others were given another list, start this node with theirs; else start {them}"
+                members {initial_ids}: if the others were given another list, start this node with theirs; else start {pronoun}"
             );
         }
         format!(
             "the cluster is not bootstrapped yet: all initial members must have connected once, and {missing} not answered; start \
-            {them}, or bootstrap with fewer members and add the rest later"
+            {pronoun}, or bootstrap with fewer members and add the rest later"
         )
     }
 
@@ -209,7 +209,7 @@ impl<O: Clone> Bootstrap<O> {
     }
 
     /// Returns the initial membership with all store IDs, once they are known.
-    fn complete(&self, own: StoreId) -> Option<Membership> {
+    fn complete(&self, own_store: StoreId) -> Option<Membership> {
         let mut knows_all = self.missing().is_empty();
         knows_all |= mutated("node/bootstrap-without-all-members") && !self.responded.is_empty();
         if !knows_all {
@@ -219,7 +219,7 @@ impl<O: Clone> Bootstrap<O> {
             .responded
             .iter()
             .map(|(node, response)| (*node, response.store))
-            .chain([(self.setup.node, own)]);
+            .chain([(self.setup.node, own_store)]);
         known
             .into_iter()
             .try_fold(self.initial(), |initial, (node, store)| initial.with_store(node, store).ok())
@@ -231,8 +231,8 @@ impl<O: Clone> Members<O> {
     pub(crate) fn continue_bootstrap(&mut self, cx: &mut Context) -> Option<BootstrapDecision> {
         let bootstrap = self.bootstrap.as_mut().filter(|bootstrap| bootstrap.saving.is_none())?;
         let mismatched = bootstrap.with_other_state(self.before_log.checksum());
-        // A host does not know which groups its damaged log contained. A substitute store does not respond, so all responders are new
-        // stores.
+        // A *substitute* store replaces a damaged store, and a host does not know which groups its damaged log contained.
+        // A substitute store does not respond, so all responders are new stores.
         let are_all_new = !bootstrap.responded.is_empty() && bootstrap.bootstrapped_by.is_none();
         if cx.is_hosted && are_all_new && bootstrap.missing().is_empty() {
             self.stores.clear_substitute();
@@ -277,7 +277,7 @@ impl<O: Clone> Members<O> {
             let warning = bootstrap.warning_text(mismatched);
             if bootstrap.last_warning != warning && self.stores.own_refusal().is_none() {
                 bootstrap.last_warning.clone_from(&warning);
-                cx.warn(if is_substitute { damaged(&bootstrap.missing()) } else { warning });
+                cx.warn(if is_substitute { damaged_log_warning(&bootstrap.missing()) } else { warning });
             }
         }
         asked.into_iter().for_each(|member| self.query_store(member, cx));
@@ -352,7 +352,7 @@ impl<O: Clone> Members<O> {
         let Some(bootstrap) = self.bootstrap.as_mut().filter(|bootstrap| bootstrap.saving.is_none()) else {
             return false;
         };
-        let (own, is_known) = (cx.identity.store, verdict.accepts(cx.identity.store));
+        let (own_store, is_known) = (cx.identity.store, verdict.accepts(cx.identity.store));
         // A restored log may continue only the cluster that began with the same state.
         let is_foreign = |origin: &Origin| {
             let is_restored = bootstrap.summary.snapshot_index() > Index::ZERO;
@@ -364,7 +364,7 @@ impl<O: Clone> Members<O> {
             StoreVerdict::Awaited if foreign.is_some() => {
                 cx.warn(other_cluster(from, None, foreign.map(|origin| origin.id)));
             }
-            StoreVerdict::KnownBy(known) if known == own && self.stores.is_substitute() => return true,
+            StoreVerdict::KnownBy(known) if known == own_store && self.stores.is_substitute() => return true,
             StoreVerdict::KnownBy(_) if is_known => {
                 bootstrap.bootstrapped_by = Some(from);
                 bootstrap.record_response(from, store, hello);
@@ -383,10 +383,10 @@ impl<O: Clone> Members<O> {
 }
 
 /// Returns the warning for a node whose log was damaged. `missing` are the members that could supply the log but have not responded.
-fn damaged(missing: &[NodeId]) -> String {
+fn damaged_log_warning(missing: &[NodeId]) -> String {
     if missing.is_empty() {
-        "the log of this node was damaged, and there is no other member that could supply what it held; the \
-         files were set aside: keep them, for what precedes the damage can be saved"
+        "the log of this node was damaged, and there is no other member that could supply its entries; the \
+         files were set aside: keep them, because the data before the damage can be saved"
             .to_owned()
     } else {
         format!(

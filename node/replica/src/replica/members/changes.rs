@@ -111,13 +111,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub fn administer(&mut self, now: Time, request: AdminRequest, ticket: u64) {
         self.cx.now = now;
         let (request, is_forced) = request.split_forced();
-        self.members.admin.take(request, is_forced, ticket, self.engine.membership(), &mut self.cx);
+        self.members.admin.submit(request, is_forced, ticket, self.engine.membership(), &mut self.cx);
     }
 
     /// Submits an admin request like [`administer`](Self::administer), but skips the check that a quorum of the new voters is reachable.
     pub fn force(&mut self, now: Time, request: AdminRequest, ticket: u64) {
         self.cx.now = now;
-        self.members.admin.take(request, true, ticket, self.engine.membership(), &mut self.cx);
+        self.members.admin.submit(request, true, ticket, self.engine.membership(), &mut self.cx);
     }
 
     /// Continues the quorum checks, forwards admin requests to the leader, and fails the requests that have timed out.
@@ -127,7 +127,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             self.continue_admin_request(check);
         }
         let removed = self.removal().map(|removal| removal.at);
-        for sequence in self.members.admin.run(self.engine.membership(), removed, &mut self.cx) {
+        for sequence in self.members.admin.advance(self.engine.membership(), removed, &mut self.cx) {
             if let Some(request) = self.members.admin.forward_to_leader(sequence, &mut self.cx) {
                 self.begin_admin_request(self.cx.proposal(sequence), &request);
             }

@@ -30,7 +30,7 @@ impl<O: Clone> Members<O> {
     /// Returns this node's hello.
     fn hello(&self, cx: &Context) -> Hello {
         let has_members =
-            self.bootstrap.is_none() && self.removal.members_as_of().1.members().next().is_some();
+            self.bootstrap.is_none() && self.removal.committed_membership().1.members().next().is_some();
         Hello {
             origin: cx.origin.get().copied(),
             initial: self.bootstrap.as_ref().map(|bootstrap| bootstrap.state),
@@ -58,20 +58,20 @@ impl<O: Clone> Members<O> {
         let is_unchecked =
             cx.origin.get().is_none() && effective.contains(peer) && effective.store(peer).is_none();
         is_recorded(effective)
-            || is_recorded(self.removal.members_as_of().1)
+            || is_recorded(self.removal.committed_membership().1)
             || is_unchecked
             || self.handshakes.get(&peer) == Some(&(store, Relation::SameCluster))
     }
 
     /// Records the membership that entry `at` commits. Removed stores stay known, because their last messages need a response.
-    pub(crate) fn learn(&mut self, now: Time, at: Index, members: Membership) {
-        let before = self.removal.members_as_of().1;
+    pub(crate) fn record_membership(&mut self, now: Time, at: Index, members: Membership) {
+        let before = self.removal.committed_membership().1;
         for member in before.members().filter(|member| !members.voters().contains(member)) {
             if let Some(store) = before.store(member) {
                 self.handshakes.insert(member, (store, Relation::SameCluster));
             }
         }
-        self.removal.learn(now, at, members);
+        self.removal.record_membership(now, at, members);
     }
 
     /// Returns whether `member` must not get entries yet, because no store of it is recorded or has completed the handshake.

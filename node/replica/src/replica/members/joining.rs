@@ -3,9 +3,9 @@
 use consensus_api::{ClusterId, Engine, Event, Index, Membership, NodeId, StoreId};
 
 use crate::cluster_version::ClusterVersion;
-use crate::message::given_state::GivenState;
 use crate::message::hello::Hello;
 use crate::message::peer_message::StoreVerdict;
+use crate::message::state_checksum::StateChecksum;
 use crate::origin::initial_state::InitialState;
 use crate::origin::{Origin, SharedOrigin};
 use crate::replica::members::bootstrap::decision::BootstrapDecision;
@@ -15,12 +15,12 @@ use crate::replica::{ApplyWork, Replica};
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns the newest committed membership.
     pub(crate) fn committed_members(&self) -> &Membership {
-        self.members.removal.members_as_of().1
+        self.members.removal.committed_membership().1
     }
 
     /// Records the digest of the initial state that the state machine still holds.
-    pub(crate) fn set_given_state(&mut self, state: &InitialState, checksum: Option<GivenState>) {
-        self.members.before_log.set_given(state, checksum);
+    pub(crate) fn set_initial_state(&mut self, state: &InitialState, checksum: Option<StateChecksum>) {
+        self.members.before_log.set_initial(state, checksum);
     }
 
     /// Starts the bootstrap with the initial state `state`. With `None`, the log's snapshot is not compared.
@@ -46,10 +46,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Withholds entry 1 from new members if the cluster was bootstrapped without an origin, and so may have an initial state. A snapshot
     /// is possible once the entries up to `applied` are dispatched.
     pub(crate) fn guard_first_entry(&mut self, applied: Index) {
-        let is_described = self.cx.origin.get().is_some_and(|origin| origin.initial.is_some());
+        let has_initial_digest = self.cx.origin.get().is_some_and(|origin| origin.initial.is_some());
         let has_joined =
             self.engine.membership().members().next().is_some() || self.cx.engine_status.last > Index::ZERO;
-        if !is_described && has_joined && self.log.compacted == Index::ZERO {
+        if !has_initial_digest && has_joined && self.log.compacted == Index::ZERO {
             self.apply.queue.guard_first_entry(applied);
         }
     }
@@ -104,7 +104,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             Ok(index) => index,
             Err(cause) => return self.stop(initial_state_error(&cause)),
         };
-        self.apply.queue.applied_upto(index);
+        self.apply.queue.mark_applied_upto(index);
         self.apply.queue.skip_to(index);
         (self.apply.snapshot, self.log.commit) = (index, index);
         self.members.before_log.is_saved = index == Index::ZERO;

@@ -65,8 +65,8 @@ impl RemovalDetector {
         snapshot: Option<&SnapshotMark>,
         summary: &LogSummary,
     ) -> Self {
-        let begins = snapshot.or(summary.snapshot.as_ref()).cloned().unwrap_or_default();
-        Self::new(me, begins.index, begins.membership, initial.contains(me))
+        let first_mark = snapshot.or(summary.snapshot.as_ref()).cloned().unwrap_or_default();
+        Self::new(me, first_mark.index, first_mark.membership, initial.contains(me))
     }
 
     pub(crate) const fn next_deadline(&self) -> Time {
@@ -88,9 +88,9 @@ impl RemovalDetector {
     }
 
     /// Records the membership that entry `at` commits.
-    pub(crate) fn learn(&mut self, now: Time, at: Index, members: Membership) {
-        let is_over = members.effective_from().is_some_and(|first| first <= at);
-        let members = if is_over { members.without_outgoing() } else { members };
+    pub(crate) fn record_membership(&mut self, now: Time, at: Index, members: Membership) {
+        let is_effective = members.effective_from().is_some_and(|first| first <= at);
+        let members = if is_effective { members.without_outgoing() } else { members };
         let is_member = members.contains(self.me);
         let mut is_removed = self.was_member && !is_member;
         is_removed |= mutated("node/removed-before-it-was-added");
@@ -107,10 +107,10 @@ impl RemovalDetector {
     }
 
     /// Records that all entries up to `index` are committed. Outgoing members of a change with an effective index stay until that index.
-    pub(crate) fn reached(&mut self, now: Time, index: Index) {
+    pub(crate) fn record_committed(&mut self, now: Time, index: Index) {
         if self.members.effective_from().is_some_and(|first| first <= index) {
             let members = std::mem::take(&mut self.members).without_outgoing();
-            self.learn(now, self.at, members);
+            self.record_membership(now, self.at, members);
         }
     }
 
@@ -124,15 +124,15 @@ impl RemovalDetector {
     }
 
     /// Returns the newest committed membership that was dispatched to the state machine, with its index.
-    pub(crate) const fn members_as_of(&self) -> (Index, &Membership) {
+    pub(crate) const fn committed_membership(&self) -> (Index, &Membership) {
         (self.at, &self.members)
     }
 
-    /// Returns whether this node should request its promotion now. A returning learner does so once per `every`.
-    pub(crate) fn is_promotion_due(&mut self, now: Time, every: Duration) -> bool {
+    /// Returns whether this node should request its promotion now. A returning learner does so once per `interval`.
+    pub(crate) fn is_promotion_due(&mut self, now: Time, interval: Duration) -> bool {
         let is_due = self.returns && self.promotion_at <= now;
         if is_due {
-            self.promotion_at = now + every;
+            self.promotion_at = now + interval;
         }
         if self.returns {
             self.deadline = self.deadline.min(self.promotion_at);
@@ -171,34 +171,36 @@ impl RemovalDetector {
     #[cold]
     fn check_evidence(&mut self, effective: &Membership, cx: &mut Context) -> Option<Index> {
         let timeout = cx.config.election_timeout_max;
-        let follows = cx.engine_status.leader.is_some();
+        let has_leader = cx.engine_status.leader.is_some();
         let is_listed = effective.contains(self.me);
         self.deadline = Time::MAX;
-        let holds = self.removed.as_ref().map(|(removal, since)| match removal.told_by {
-            Some(_) => (!follows, cx.now),
+        // Whether the evidence still holds, and the time from which it counts as confirmed. Evidence from the node's own log has to
+        // last for an election timeout, because the node may have been added again.
+        let evidence = self.removed.as_ref().map(|(removal, since)| match removal.told_by {
+            Some(_) => (!has_leader, cx.now),
             None => (!is_listed, *since + timeout),
         });
         let before = self.is_confirmed;
-        self.is_confirmed = holds.is_some_and(|(holds, from)| holds && from <= cx.now);
-        match holds {
+        self.is_confirmed = evidence.is_some_and(|(is_valid, from)| is_valid && from <= cx.now);
+        match evidence {
             Some((true, from)) if from > cx.now => self.deadline = from,
-            Some((false, _)) if follows => self.removed = None, // a leader sends to this node, so it was added again
+            Some((false, _)) if has_leader => self.removed = None, // a leader sends to this node, so it was added again
             _ => {}
         }
         if self.is_confirmed != before {
             let back = || "this node is a member of the cluster again".to_owned();
             cx.warn(self.removal().map_or_else(back, |removal| removal.to_string()));
         }
-        self.ask_whether_known(follows, cx);
+        self.ask_whether_known(has_leader, cx);
         // Requests fail before the removal is confirmed. If this node is being added again, its clients merely retry on another member.
-        holds.filter(|(holds, _)| *holds)?;
+        evidence.filter(|(is_valid, _)| *is_valid)?;
         self.removed.as_ref().map(|(removal, _)| removal.at)
     }
 
     /// Asks the other members whether they know this node, once it has had no leader for twice `election_timeout_max`.
-    fn ask_whether_known(&mut self, follows: bool, cx: &mut Context) {
+    fn ask_whether_known(&mut self, has_leader: bool, cx: &mut Context) {
         let timeout = cx.config.election_timeout_max;
-        if follows || !self.members.contains(self.me) {
+        if has_leader || !self.members.contains(self.me) {
             self.query_at = None;
             return;
         }
@@ -226,15 +228,15 @@ mod tests {
     #[test]
     fn committed_membership_removes_and_readds_node() {
         let mut detector = third();
-        detector.learn(Time(1), Index(20), voters(&[1, 2]));
+        detector.record_membership(Time(1), Index(20), voters(&[1, 2]));
         assert_eq!(detector.removed, Some((Removal { at: Index(20), told_by: None }, Time(1))));
-        detector.learn(Time(2), Index(21), voters(&[1, 2, 4]));
+        detector.record_membership(Time(2), Index(21), voters(&[1, 2, 4]));
         assert_eq!(
             detector.removed,
             Some((Removal { at: Index(20), told_by: None }, Time(1))),
-            "when it was"
+            "the first removal stays the evidence"
         );
-        detector.learn(Time(3), Index(30), voters(&[1, 2, 3]));
+        detector.record_membership(Time(3), Index(30), voters(&[1, 2, 3]));
         assert_eq!(detector.removed, None);
     }
 
@@ -242,36 +244,40 @@ mod tests {
     fn removal_with_effective_index_applies_at_that_index() {
         let mut detector = third();
         let with_effect_from = voters(&[1, 2]).with_effect_from([1, 2, 3].map(NodeId), Index(24));
-        detector.learn(Time(1), Index(20), with_effect_from.expect("a few members"));
-        detector.reached(Time(2), Index(23));
-        assert_eq!(detector.removed, None, "it still decides");
-        detector.reached(Time(3), Index(24));
+        detector.record_membership(Time(1), Index(20), with_effect_from.expect("a few members"));
+        detector.record_committed(Time(2), Index(23));
+        assert_eq!(detector.removed, None, "the node votes until the effective index");
+        detector.record_committed(Time(3), Index(24));
         assert_eq!(detector.removed, Some((Removal { at: Index(20), told_by: None }, Time(3))));
-        assert!(!detector.knows(NodeId(3)), "nor does it list itself as a member");
+        assert!(!detector.knows(NodeId(3)), "the node is no longer in its own membership");
     }
 
     #[test]
     fn node_never_member_is_not_removed() {
         let mut detector = RemovalDetector::new(NodeId(4), Index(0), Membership::default(), false);
-        detector.learn(Time(1), Index(10), voters(&[1, 2, 3]));
-        assert_eq!(detector.removed, None, "it is on its way to the entry that adds it");
+        detector.record_membership(Time(1), Index(10), voters(&[1, 2, 3]));
+        assert_eq!(detector.removed, None, "the node has not reached the entry that adds it");
     }
 
     #[test]
     fn initial_member_with_new_store_is_not_removed() {
         let mut detector = third();
         detector.begin(Membership::default());
-        detector.learn(Time(1), Index(10), voters(&[1, 2]));
+        detector.record_membership(Time(1), Index(10), voters(&[1, 2]));
         assert_eq!(detector.removed, None);
     }
 
     #[test]
     fn returning_learner_requests_promotion_periodically() {
-        let every = Duration::from_nanos(10);
+        let interval = Duration::from_nanos(10);
         let mut detector = third();
-        assert!(!detector.is_promotion_due(Time(1), every), "it has its vote");
-        detector.learn(Time(1), Index(20), voters(&[1, 2, 3]).with_return_of(NodeId(3)).expect("a voter"));
-        let asked = [1, 2, 10, 11, 12].map(|now| detector.is_promotion_due(Time(now), every));
+        assert!(!detector.is_promotion_due(Time(1), interval), "a voter needs no promotion");
+        detector.record_membership(
+            Time(1),
+            Index(20),
+            voters(&[1, 2, 3]).with_return_of(NodeId(3)).expect("a voter"),
+        );
+        let asked = [1, 2, 10, 11, 12].map(|now| detector.is_promotion_due(Time(now), interval));
         assert_eq!(asked, [true, false, false, true, false]);
         assert_eq!(detector.next_deadline(), Time(11));
     }
@@ -280,9 +286,9 @@ mod tests {
     fn removal_report_from_lagging_or_unknown_node_is_ignored() {
         let mut detector = third();
         detector.reported_by(Time(1), NodeId(2), Index(9));
-        assert_eq!(detector.removed, None, "it has not reached the entry that adds this node");
+        assert_eq!(detector.removed, None, "node 2 has not reached the entry that adds this node");
         detector.reported_by(Time(1), NodeId(7), Index(50));
-        assert_eq!(detector.removed, None, "it is no member");
+        assert_eq!(detector.removed, None, "node 7 is not a member");
         detector.reported_by(Time(1), NodeId(2), Index(12));
         assert_eq!(detector.removed, Some((Removal { at: Index(12), told_by: Some(NodeId(2)) }, Time(1))));
     }

@@ -10,8 +10,8 @@
 use consensus_api::mutation::mutated;
 use consensus_api::{Index, LogSummary, Membership, NodeId, SnapshotMark};
 
-use crate::message::given_state::GivenState;
 use crate::message::peer_message::PeerMessage;
+use crate::message::state_checksum::StateChecksum;
 use crate::origin::initial_state::InitialState;
 use crate::replica::context::Context;
 
@@ -19,7 +19,7 @@ use crate::replica::context::Context;
 #[derive(Debug, Default)]
 pub(crate) struct StateBeforeLog {
     /// The digest and the checksum of the state that was passed to the builder, unless a snapshot or persistent data has replaced it.
-    given: Option<([u8; 16], Option<GivenState>)>,
+    local_state: Option<([u8; 16], Option<StateChecksum>)>,
     /// The initial members with their stores, if the log still contains them.
     initial_members: Membership,
     /// Whether the state is stored as a snapshot at index 0, as versions before 0.1.2 store it.
@@ -29,21 +29,21 @@ pub(crate) struct StateBeforeLog {
 impl StateBeforeLog {
     pub(crate) fn recover(snapshot: Option<&SnapshotMark>, log: &LogSummary) -> Self {
         let is_unchanged = log.compacted == Index::ZERO && log.memberships().is_empty();
-        let begins = log.snapshot.as_ref().filter(|mark| mark.index == Index::ZERO || is_unchanged);
-        let initial_members = begins.map(|mark| mark.membership.clone()).unwrap_or_default();
+        let first_mark = log.snapshot.as_ref().filter(|mark| mark.index == Index::ZERO || is_unchanged);
+        let initial_members = first_mark.map(|mark| mark.membership.clone()).unwrap_or_default();
         Self {
-            given: None,
+            local_state: None,
             initial_members,
             is_saved: snapshot.is_some_and(|mark| mark.index == Index::ZERO),
         }
     }
 
-    pub(crate) fn set_given(&mut self, state: &InitialState, checksum: Option<GivenState>) {
-        self.given = Some((state.content, checksum));
+    pub(crate) fn set_initial(&mut self, state: &InitialState, checksum: Option<StateChecksum>) {
+        self.local_state = Some((state.content, checksum));
     }
 
-    pub(crate) fn checksum(&self) -> Option<GivenState> {
-        self.given?.1
+    pub(crate) fn checksum(&self) -> Option<StateChecksum> {
+        self.local_state?.1
     }
 
     pub(crate) fn set_initial_members(&mut self, members: Membership) {
@@ -59,11 +59,11 @@ impl StateBeforeLog {
     #[cold]
     pub(crate) fn check(&self, cx: &Context) -> Result<(), String> {
         let initial = cx.origin.get().and_then(|origin| origin.initial);
-        let (Some(initial), Some((given, _))) = (initial, self.given) else { return Ok(()) };
+        let (Some(initial), Some((local_state, _))) = (initial, self.local_state) else { return Ok(()) };
         // An initial member may have been upgraded to a program that can write its state.
         let is_unknown =
             initial == InitialState::UNWRITABLE && self.initial_members.contains(cx.identity.node);
-        let mut is_same = given == initial.content || is_unknown;
+        let mut is_same = local_state == initial.content || is_unknown;
         is_same |= mutated("node/any-given-state");
         if is_same {
             return Ok(());
@@ -82,12 +82,12 @@ impl StateBeforeLog {
     pub(crate) fn send_checksum(&self, to: NodeId, cx: &mut Context) {
         let is_wanted = cx.origin.get().is_none() && self.initial_members.contains(cx.identity.node);
         if let Some(checksum) = self.checksum().filter(|_| is_wanted) {
-            cx.send(to, PeerMessage::GivenState(checksum));
+            cx.send(to, PeerMessage::StateChecksum(checksum));
         }
     }
 
     /// Handles the checksum of another member's initial state, in a cluster without an ID. Warns if only this node has an initial state.
-    pub(crate) fn checksum_received(&self, from: NodeId, other: GivenState, cx: &mut Context) {
+    pub(crate) fn checksum_received(&self, from: NodeId, other: StateChecksum, cx: &mut Context) {
         if !self.is_saved && other.is_blank() && self.checksum().is_some_and(|own| !own.is_blank()) {
             cx.warn(format!(
                 "this node was given a state at this start, and node {from} was not: the cluster did not begin with it, so what is read \

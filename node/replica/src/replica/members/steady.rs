@@ -49,13 +49,14 @@ impl<O> WatchedMembers<O> {
     /// Clears the steady flag if the engine's last step changed the leadership or the membership.
     #[inline]
     pub(crate) fn engine_stepped(&mut self, engine_status: &EngineStatus, effective: &Membership) {
-        self.steady
-            .take_if(|it| it.leadership != leadership(engine_status) || !it.effective.is_clone_of(effective));
+        self.steady.take_if(|steady| {
+            steady.leadership != leadership(engine_status) || !steady.effective.is_clone_of(effective)
+        });
     }
 
     /// Recomputes the steady flag.
     pub(crate) fn review(&mut self, effective: &Membership, cx: &Context) {
-        self.steady = self.members.have_no_work(effective, cx).then(|| Steady {
+        self.steady = self.members.has_no_work(effective, cx).then(|| Steady {
             leadership: leadership(&cx.engine_status),
             effective: effective.clone(),
             upgrade_changes: self.members.versions.changes(),
@@ -65,9 +66,9 @@ impl<O> WatchedMembers<O> {
 
 impl<O> Members<O> {
     /// Returns whether the members are steady. Of `cx`, the result depends only on the node's identity and on the leadership.
-    pub(crate) fn have_no_work(&self, effective: &Membership, cx: &Context) -> bool {
+    pub(crate) fn has_no_work(&self, effective: &Membership, cx: &Context) -> bool {
         cx.engine_status.leader.is_some()
-            && self.may_act(effective, cx)
+            && self.may_tick(effective, cx)
             && !self.admin.is_busy()
             && self.stores.refuses_none()
             && self.removal.is_steady()

@@ -124,7 +124,7 @@ impl<O: Clone> Members<O> {
     /// Returns whether `store` is recorded for `member` by an entry that this node has not reached, and `known` is the previous store.
     fn is_ahead(&self, member: NodeId, store: StoreId, known: StoreId) -> bool {
         let claimed = self.stores.ahead.get(&member).filter(|(ahead, _)| *ahead == store);
-        let (upto, members) = self.removal.members_as_of();
+        let (upto, members) = self.removal.committed_membership();
         claimed.is_some_and(|(_, as_of)| *as_of > upto) && members.store(member) == Some(known)
     }
 
@@ -138,7 +138,7 @@ impl<O: Clone> Members<O> {
         effective: &Membership,
         cx: &mut Context,
     ) {
-        let (upto, members) = self.removal.members_as_of();
+        let (upto, members) = self.removal.committed_membership();
         if mutated("node/behind-for-ever") {
             return;
         }
@@ -160,20 +160,20 @@ impl<O: Clone> Members<O> {
         effective: &Membership,
         cx: &mut Context,
     ) {
-        let (as_of, members) = self.removal.members_as_of();
+        let (as_of, members) = self.removal.committed_membership();
         if cx.is_listed_in(members) {
             let verdict = StoreVerdict::KnownSince { as_of };
             return self.send_hello(by, &PeerMessage::StoreVerdict { asked, verdict }, cx);
         }
         // The entry that records this store may never be committed. Then the current leader has to be asked to record the store.
-        let returns =
+        let needs_readmission =
             self.stores.is_substitute && cx.capabilities.membership_change && known != StoreId::default();
-        if cx.is_listed_in(effective) && !returns {
+        if cx.is_listed_in(effective) && !needs_readmission {
             return;
         }
         let refusal = StoreRefusal { node: cx.identity.node, known, found: cx.identity.store };
         let is_new = self.stores.own.replace(refusal) != Some(refusal);
-        if returns {
+        if needs_readmission {
             if is_new {
                 cx.warn(format!(
                     "node {by} has the damaged disk of this node recorded (store {known}); {QUARANTINED}"
@@ -189,10 +189,10 @@ impl<O: Clone> Members<O> {
 impl<O> Members<O> {
     /// Returns whether the engine may get ticks. While another store is recorded for this node, the node learns committed entries but does
     /// not campaign.
-    pub(crate) fn may_act(&self, effective: &Membership, cx: &Context) -> bool {
+    pub(crate) fn may_tick(&self, effective: &Membership, cx: &Context) -> bool {
         let known = effective.store(cx.identity.node);
-        let is_another = known.map_or(self.stores.own.is_some(), |known| known != cx.identity.store);
-        self.bootstrap.is_none() && !is_another
+        let has_other_store = known.map_or(self.stores.own.is_some(), |known| known != cx.identity.store);
+        self.bootstrap.is_none() && !has_other_store
     }
 }
 
@@ -223,6 +223,6 @@ mod tests {
         let refusal = StoreRefusal { node: peer, known: recorded, found: other };
         assert_eq!(members.refused_stores(&effective, &cx), [refusal]);
         members.store_recorded_since(peer, other, Index(9), &effective, &mut cx);
-        assert!(members.admits(peer, other, &effective, &mut cx), "entry 9 may list it");
+        assert!(members.admits(peer, other, &effective, &mut cx), "entry 9 may record the store");
     }
 }

@@ -92,11 +92,11 @@ impl TransportPeers {
                     members.address(node).filter(|address| self.known.address(node) != Some(address));
                 actions.extend(address.map(|address| Action::SetAddress(node, Some(address.to_owned()))));
             }
-            let gone = || self.known.members().filter(|node| !members.contains(*node));
-            let known_by = members.members().chain(gone()).map(|node| (node, members.store(node)));
-            let changed = known_by.filter(|(node, store)| self.known.store(*node) != *store);
+            let removed = || self.known.members().filter(|node| !members.contains(*node));
+            let stores = members.members().chain(removed()).map(|node| (node, members.store(node)));
+            let changed = stores.filter(|(node, store)| self.known.store(*node) != *store);
             actions.extend(changed.map(|(node, store)| Action::SetStore(node, store)));
-            self.leaving.extend(gone().map(|node| (node, now + self.timeout)));
+            self.leaving.extend(removed().map(|node| (node, now + self.timeout)));
             self.known = members.clone().into_owned();
             self.records.reset(now);
         }
@@ -148,17 +148,17 @@ mod tests {
     fn update_sets_addresses_at_once_and_removes_peers_later() {
         let mut peers = TransportPeers::new(Duration::from_secs(1), &LogSummary::default());
         let (two, three) = (voters(&[1, 3]), voters(&[1, 2, 3]));
-        assert_eq!(update(&mut peers, Time(0), &three, 0), [], "nothing is known of them");
-        let described = three.with_address(NodeId(2), "b:1").unwrap();
-        assert_eq!(update(&mut peers, Time(1), &described, 0), [to("b:1")]);
-        assert_eq!(update(&mut peers, Time(2), &described, 0), []);
+        assert_eq!(update(&mut peers, Time(0), &three, 0), [], "no address is known");
+        let addressed = three.with_address(NodeId(2), "b:1").unwrap();
+        assert_eq!(update(&mut peers, Time(1), &addressed, 0), [to("b:1")]);
+        assert_eq!(update(&mut peers, Time(2), &addressed, 0), []);
         assert_eq!(update(&mut peers, Time(3), &two, 0), []);
         let at = peers.next_deadline();
         assert_eq!(update(&mut peers, at, &two, 0), [Action::SetAddress(NodeId(2), None)]);
         assert_eq!(
-            update(&mut peers, at, &described, 0),
+            update(&mut peers, at, &addressed, 0),
             [to("b:1")],
-            "and are passed on anew when they come back"
+            "the address of a member that is added again is set again"
         );
         assert_eq!(peers.next_deadline(), Time::MAX);
     }
@@ -179,8 +179,8 @@ mod tests {
         let three = voters(&[1, 2, 3]);
         let known = three.clone().with_store(NodeId(2), StoreId(7)).unwrap();
         let two = voters(&[1, 3]);
-        let anew = three.clone().with_store(NodeId(2), StoreId(8)).unwrap();
-        let actions_taken = [&three, &known, &known, &two, &three, &anew, &three]
+        let with_new_store = three.clone().with_store(NodeId(2), StoreId(8)).unwrap();
+        let actions_taken = [&three, &known, &known, &two, &three, &with_new_store, &three]
             .map(|members| update(&mut peers, Time(0), members, 0));
         let change = |store| vec![Action::SetStore(NodeId(2), store)];
         let (first, again) = (change(Some(StoreId(7))), change(Some(StoreId(8))));

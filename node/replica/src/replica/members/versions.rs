@@ -111,13 +111,13 @@ impl Versions {
     }
 
     /// Tracks the wait for an agreement. A request that needs the new version waits no longer than it would for a leader.
-    fn wait(&mut self, now: Time, deadline: Duration) {
-        let over = *self.ahead_since.get_or_insert(now) + deadline;
-        if self.waited.is_none() && now >= over {
+    fn track_agreement_wait(&mut self, now: Time, deadline: Duration) {
+        let expires_at = *self.ahead_since.get_or_insert(now) + deadline;
+        if self.waited.is_none() && now >= expires_at {
             self.waited = Some(deadline);
             self.changes += 1;
         }
-        self.deadline = if self.waited.is_none() { over } else { Time::MAX };
+        self.deadline = if self.waited.is_none() { expires_at } else { Time::MAX };
     }
 
     /// Records a query to `node`, and expires its report if that is too old.
@@ -267,7 +267,7 @@ impl Versions {
             (self.has_no_peers, self.ahead_since, self.waited) = (has_no_peers, None, None);
             self.changes += 1;
         }
-        self.wait(cx.now, cx.config.request_deadline);
+        self.track_agreement_wait(cx.now, cx.config.request_deadline);
         if has_no_peers {
             return None;
         }

@@ -63,13 +63,13 @@ impl Forwarding {
         if leader == cx.identity.node {
             return log_time;
         }
-        let may_be_given = self.omits_time_in != Some(cx.engine_status.generation);
-        Some(log_time.filter(|_| may_be_given).unwrap_or_default())
+        let sends_time = self.omits_time_in != Some(cx.engine_status.generation);
+        Some(log_time.filter(|_| sends_time).unwrap_or_default())
     }
 
     /// Records a forwarded proposal, and returns whether it is new. A frame may be duplicated, and each sequence number counts once.
     pub(crate) fn is_new(&mut self, proposal: ProposalId, members: &Membership) -> bool {
-        let newest = self.newest.of(proposal.node, proposal.incarnation, members);
+        let newest = self.newest.get_or_insert(proposal.node, proposal.incarnation, members);
         let is_new = proposal.sequence > *newest;
         if is_new {
             *newest = proposal.sequence;

@@ -34,19 +34,19 @@ pub(crate) struct Requests<P, R> {
 struct Limit {
     generation: Generation,
     /// The limit takes effect once all entries up to this index are dispatched to the state machine.
-    valid_behind: Option<Index>,
+    valid_after: Option<Index>,
 }
 
 impl Limit {
-    fn raise(&mut self, generation: Generation, valid_behind: Index) {
+    fn raise(&mut self, generation: Generation, valid_after: Index) {
         if generation > self.generation {
-            *self = Self { generation, valid_behind: Some(valid_behind) };
+            *self = Self { generation, valid_after: Some(valid_after) };
         }
     }
 
     /// Returns the generation once, when `next`, the next entry to dispatch, has passed the limit's index.
     fn take_valid(&mut self, next: Index) -> Option<Generation> {
-        self.valid_behind.take_if(|upto| next > *upto).map(|_| self.generation)
+        self.valid_after.take_if(|upto| next > *upto).map(|_| self.generation)
     }
 }
 
@@ -79,14 +79,14 @@ impl<P, R> Requests<P, R> {
 
     /// Records that all entries before `next` are dispatched. Retries or fails the settled proposals that were not among them.
     #[inline]
-    pub(crate) fn dispatched_before(&mut self, next: Index) {
+    pub(crate) fn mark_dispatched_before(&mut self, next: Index) {
         if !self.are_limits_taken() {
             self.take_valid_limits(next);
         }
     }
 
     const fn are_limits_taken(&self) -> bool {
-        self.aborted.valid_behind.is_none() && self.forgotten.valid_behind.is_none()
+        self.aborted.valid_after.is_none() && self.forgotten.valid_after.is_none()
     }
 
     #[cold]
@@ -102,7 +102,7 @@ impl<P, R> Requests<P, R> {
     /// Handles the outcome that the engine reports for a proposal of this node.
     pub(crate) fn proposal_ended(&mut self, sequence: u64, outcome: Outcome, cx: &Context) {
         match outcome {
-            Outcome::Accepted(generation) => self.proposals.accepted(sequence, generation),
+            Outcome::Accepted(generation) => self.proposals.mark_accepted(sequence, generation),
             // A leader that is transferring leadership rejects proposals until its successor is elected.
             Outcome::Refused(Refusal::NotLeader) => self.retry_later(sequence, cx),
             Outcome::Refused(refusal) => {
@@ -116,8 +116,8 @@ impl<P, R> Requests<P, R> {
     /// Handles the engine's result for a read round. If another node requested the round, sends the result to that node.
     pub(crate) fn read_ended(&mut self, id: ReadId, index: Result<Index, Refusal>, cx: &mut Context) {
         let index = index.ok();
-        if let Some((node, incarnation, id)) = self.reads.ended(cx.now, id, index) {
-            cx.send(node, PeerMessage::ReadAnswer { incarnation, id, index });
+        if let Some((node, incarnation, id)) = self.reads.end_round(cx.now, id, index) {
+            cx.send(node, PeerMessage::ReadResponse { incarnation, id, index });
         }
     }
 
@@ -128,14 +128,14 @@ impl<P, R> Requests<P, R> {
             ForwardRefusal::StorageFull => self.proposals.end(sequence, &Error::StorageFull),
             ForwardRefusal::ClockAhead => {
                 self.forwarding.omit_time(cx);
-                self.proposals.not_taken(sequence);
+                self.proposals.retry_rejected(sequence);
             }
         }
     }
 
     /// Schedules the retry of a rejected proposal after a backoff.
     pub(crate) fn retry_later(&mut self, sequence: u64, cx: &Context) {
-        self.proposals.not_taken(sequence);
+        self.proposals.retry_rejected(sequence);
         self.forwarding.start_backoff(cx);
     }
 
@@ -164,9 +164,9 @@ mod tests {
         let mut effects = Effects::<()>::new();
         effects.abort_below(later);
         requests.take_limits(&effects, Index(5));
-        requests.dispatched_before(Index(5));
+        requests.mark_dispatched_before(Index(5));
         assert!(!requests.proposals.may_propose(), "entry 5 may be the proposal");
-        requests.dispatched_before(Index(6));
+        requests.mark_dispatched_before(Index(6));
         assert!(requests.proposals.may_propose());
     }
 }

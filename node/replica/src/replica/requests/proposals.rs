@@ -27,7 +27,7 @@ pub(crate) struct Proposals<P> {
     /// The order number of the last batch. Batches must take effect in this order.
     order: u64,
     /// The order number of the newest batch that took effect.
-    newest_taken: u64,
+    newest_applied: u64,
     /// Batches that certainly did not take effect, by order number. They are retried before any queued command.
     retries: WaitingList<u64, PendingBatch<P>>,
     /// Batches in flight, by the sequence number of their entry.
@@ -65,9 +65,9 @@ struct PendingBatch<P> {
 pub(crate) const TIMED_OUT: &str = "no response arrived before the request's deadline";
 /// Reason for an unknown outcome: the leader changed.
 pub(crate) const LEADER_LOST: &str =
-    "the leader that it was sent to is gone, and its successor may or may not commit it";
+    "the leader that received the proposal is gone, and its successor may or may not commit it";
 /// Reason for an unknown outcome: a received snapshot may contain the proposal.
-pub(crate) const IN_SNAPSHOT: &str = "the node took over a snapshot that may contain it";
+pub(crate) const IN_SNAPSHOT: &str = "the node installed a snapshot that may contain the proposal";
 /// Reason for an unknown outcome: the node stopped.
 pub const NODE_STOPPED: &str = "the node stopped while the request was in flight";
 
@@ -79,7 +79,7 @@ impl<P> Proposals<P> {
             entry_bytes_max,
             sequence: 0,
             order: 0,
-            newest_taken: 0,
+            newest_applied: 0,
             queue: Queue::new(),
             internal: BTreeMap::new(),
             retries: WaitingList::new(),
@@ -132,9 +132,9 @@ impl<P> Proposals<P> {
     }
 
     /// Returns whether a batch from an earlier generation is in flight. Until its outcome is known, a later proposal could overtake it.
-    pub(crate) fn waits_for_earlier(&mut self, generation: Generation) -> bool {
+    pub(crate) fn has_earlier_in_flight(&mut self, generation: Generation) -> bool {
         let generations = || self.in_flight.values().map(|pending| pending.generation);
-        debug_assert!(generations().all(|it| it >= self.oldest), "`oldest` is a lower bound");
+        debug_assert!(generations().all(|generation| generation >= self.oldest), "`oldest` is a lower bound");
         if self.oldest < generation {
             self.oldest = generations().min().unwrap_or(generation);
         }
@@ -146,7 +146,7 @@ impl<P> Proposals<P> {
         let mut pending = loop {
             match self.retries.pop_first() {
                 // A later batch took effect while this one waited for its retry.
-                Some(pending) if pending.order < self.newest_taken => self.overtaken(pending),
+                Some(pending) if pending.order < self.newest_applied => self.fail_overtaken(pending),
                 Some(pending) => break pending,
                 None => break self.next_batch()?,
             }
@@ -182,20 +182,21 @@ impl<P> Proposals<P> {
     }
 
     /// Returns whether this incarnation of this node created `proposal`.
-    pub(crate) fn are_ours(&self, proposal: ProposalId) -> bool {
+    pub(crate) fn is_own_proposal(&self, proposal: ProposalId) -> bool {
         proposal.node == self.identity.node && proposal.incarnation == self.identity.incarnation
     }
 
     /// Removes the batch of an entry that is about to be applied. Returns the tickets of its commands.
     pub(crate) fn take(&mut self, proposal: ProposalId) -> Tickets<P> {
-        let ours = self.are_ours(proposal).then(|| self.in_flight.remove(proposal.sequence)).flatten();
-        let Some(pending) = ours else { return Tickets::new(0, Vec::new()) };
-        self.newest_taken = self.newest_taken.max(pending.order);
+        let own_batch =
+            self.is_own_proposal(proposal).then(|| self.in_flight.remove(proposal.sequence)).flatten();
+        let Some(pending) = own_batch else { return Tickets::new(0, Vec::new()) };
+        self.newest_applied = self.newest_applied.max(pending.order);
         pending.batch.into_tickets()
     }
 
     /// Records that the leader of `generation` accepted the entry.
-    pub(crate) fn accepted(&mut self, sequence: u64, generation: Generation) {
+    pub(crate) fn mark_accepted(&mut self, sequence: u64, generation: Generation) {
         if let Some(pending) = self.in_flight.get_mut(sequence) {
             pending.generation = generation;
             self.oldest = self.oldest.min(generation);
@@ -203,7 +204,7 @@ impl<P> Proposals<P> {
     }
 
     /// Schedules the retry of an entry that was not accepted, and never will be.
-    pub(crate) fn not_taken(&mut self, sequence: u64) {
+    pub(crate) fn retry_rejected(&mut self, sequence: u64) {
         if let Some(pending) = self.in_flight.remove(sequence) {
             self.retry(pending);
         }
@@ -221,9 +222,9 @@ impl<P> Proposals<P> {
         self.end_unknown(|pending| pending.generation < generation, LEADER_LOST);
     }
 
-    /// Fails the batches in flight that `ends` selects with an unknown outcome.
-    fn end_unknown(&mut self, ends: impl Fn(&PendingBatch<P>) -> bool, reason: &'static str) {
-        for (_, pending) in self.in_flight.take_where(ends) {
+    /// Fails the batches in flight that `selects` selects with an unknown outcome.
+    fn end_unknown(&mut self, selects: impl Fn(&PendingBatch<P>) -> bool, reason: &'static str) {
+        for (_, pending) in self.in_flight.take_where(selects) {
             let mut is_retried = false; // the batch may have taken effect
             is_retried |= mutated("node/unknown-proposed-again") && reason != NODE_STOPPED;
             if is_retried {
@@ -238,14 +239,14 @@ impl<P> Proposals<P> {
     /// Schedules the retry of a batch that did not take effect. If a later batch took effect, a retry would reorder them, so the batch
     /// fails.
     fn retry(&mut self, pending: PendingBatch<P>) {
-        if pending.order > self.newest_taken {
+        if pending.order > self.newest_applied {
             self.retries.insert(pending.order, pending);
         } else {
-            self.overtaken(pending);
+            self.fail_overtaken(pending);
         }
     }
 
-    fn overtaken(&mut self, pending: PendingBatch<P>) {
+    fn fail_overtaken(&mut self, pending: PendingBatch<P>) {
         let error = Error::NoLeader { waited: self.deadline, removed: None };
         self.failed.extend(pending.batch.tickets.into_iter().map(|ticket| (ticket, error.clone())));
     }
@@ -253,7 +254,7 @@ impl<P> Proposals<P> {
     /// Fails all batches from generations up to `generation` with an unknown outcome, because a snapshot may contain them.
     pub(crate) fn end_covered_by_snapshot(&mut self, generation: Generation) {
         let covered = self.in_flight.values().filter(|pending| pending.generation <= generation);
-        self.newest_taken = covered.map(|pending| pending.order).fold(self.newest_taken, u64::max);
+        self.newest_applied = covered.map(|pending| pending.order).fold(self.newest_applied, u64::max);
         self.end_unknown(|pending| pending.generation <= generation, IN_SNAPSHOT);
     }
 
@@ -269,7 +270,7 @@ impl<P> Proposals<P> {
     }
 
     /// Returns whether a deadline may have passed.
-    pub(crate) fn has_late(&self, now: Time) -> bool {
+    pub(crate) fn has_expired(&self, now: Time) -> bool {
         if mutated("node/requests-never-expire") {
             return false;
         }
@@ -281,7 +282,7 @@ impl<P> Proposals<P> {
     pub(crate) fn expire(&mut self, now: Time) {
         for pending in self.in_flight.values_mut() {
             let unknown = |ticket| (ticket, Error::OutcomeUnknown { reason: TIMED_OUT });
-            self.failed.extend(pending.batch.take_late(now).map(unknown));
+            self.failed.extend(pending.batch.take_expired(now).map(unknown));
         }
         self.end_unknown(|pending| pending.batch.deadline <= now, TIMED_OUT);
         self.expire_unproposed(now);
@@ -296,10 +297,10 @@ impl<P> Proposals<P> {
     pub(crate) fn expire_unproposed(&mut self, now: Time) {
         let no_leader = Error::NoLeader { waited: self.deadline, removed: None };
         let mut end = |ticket| self.failed.push((ticket, no_leader.clone()));
-        self.retries.values_mut().for_each(|pending| pending.batch.take_late(now).for_each(&mut end));
+        self.retries.values_mut().for_each(|pending| pending.batch.take_expired(now).for_each(&mut end));
         let late = self.retries.take_where(|pending| pending.batch.deadline <= now);
         late.into_iter().for_each(|(_, pending)| pending.batch.tickets.into_iter().for_each(&mut end));
-        self.queue.take_late(now).for_each(end);
+        self.queue.take_expired(now).for_each(end);
     }
 
     /// Fails all commands that are not in flight with `error`. None of them took effect.

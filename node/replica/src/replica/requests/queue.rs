@@ -63,7 +63,7 @@ pub(crate) struct ProposalBatch<P> {
     /// The positions at which a later deadline begins, with that deadline. Empty unless the commands arrived at different times.
     later_deadlines: VecDeque<(Position, Time)>,
     /// The commands before this position have timed out.
-    late: Position,
+    expired: Position,
     /// Number of commands that had timed out, and so were omitted, when the batch was last proposed.
     omitted: u32,
 }
@@ -78,26 +78,26 @@ struct Position {
 
 impl<P> ProposalBatch<P> {
     pub(crate) fn new(kind: EntryKind, count: u32, body: Bytes, tickets: Vec<P>, deadline: Time) -> Self {
-        let (later_deadlines, late) = (VecDeque::new(), Position::default());
-        Self { kind, count, body, tickets, deadline, later_deadlines, late, omitted: 0 }
+        let (later_deadlines, expired) = (VecDeque::new(), Position::default());
+        Self { kind, count, body, tickets, deadline, later_deadlines, expired, omitted: 0 }
     }
 
     /// Returns an entry with the commands that have not timed out.
     pub(crate) fn propose(&mut self, proposal: ProposalId, wall: LogTime) -> Entry {
-        self.omitted = self.late.count;
-        let body = self.body.slice(self.late.bytes..);
-        Entry::new(self.kind, self.count - self.late.count, proposal, wall, body)
+        self.omitted = self.expired.count;
+        let body = self.body.slice(self.expired.bytes..);
+        Entry::new(self.kind, self.count - self.expired.count, proposal, wall, body)
     }
 
     /// Removes the tickets whose deadline has passed, except for those with the last deadline. When that passes, the whole batch times out.
-    pub(crate) fn take_late(&mut self, now: Time) -> impl Iterator<Item = P> + '_ {
-        let before = self.late.tickets;
+    pub(crate) fn take_expired(&mut self, now: Time) -> impl Iterator<Item = P> + '_ {
+        let before = self.expired.tickets;
         while self.deadline <= now
             && let Some(later_deadlines) = self.later_deadlines.pop_front()
         {
-            (self.late, self.deadline) = later_deadlines;
+            (self.expired, self.deadline) = later_deadlines;
         }
-        self.tickets.drain(..self.late.tickets - before)
+        self.tickets.drain(..self.expired.tickets - before)
     }
 
     /// Removes the commands that `selects` matches, and returns their tickets. If any command matches in an entry with session requests or
@@ -107,15 +107,15 @@ impl<P> ProposalBatch<P> {
             return Vec::new();
         }
         let rest = Self::new(self.kind, 0, Bytes::new(), Vec::new(), self.deadline);
-        let Self { kind, count, body, tickets, later_deadlines, late, .. } = std::mem::replace(self, rest);
-        let count = count - late.count;
+        let Self { kind, count, body, tickets, later_deadlines, expired, .. } = std::mem::replace(self, rest);
+        let count = count - expired.count;
         if kind != EntryKind::Commands || count as usize != tickets.len() {
             return tickets;
         }
-        let commands = Commands::new(count, body.slice(late.bytes..)).filter_map(Result::ok);
+        let commands = Commands::new(count, body.slice(expired.bytes..)).filter_map(Result::ok);
         let (mut body, mut taken, mut later_deadlines) =
             (BytesMut::new(), Vec::new(), later_deadlines.into_iter().peekable());
-        for (at, (ticket, command)) in (late.tickets..).zip(tickets.into_iter().zip(commands)) {
+        for (at, (ticket, command)) in (expired.tickets..).zip(tickets.into_iter().zip(commands)) {
             let position = Position { tickets: self.tickets.len(), count: self.count, bytes: body.len() };
             while let Some((_, deadline)) = later_deadlines.next_if(|(position, _)| position.tickets == at) {
                 self.later_deadlines.push_back((position, deadline));
@@ -142,7 +142,7 @@ impl<P> ProposalBatch<P> {
 
     /// Returns the tickets for the entry's commands, which are about to be applied.
     pub(crate) fn into_tickets(self) -> Tickets<P> {
-        Tickets::new(self.late.count - self.omitted, self.tickets)
+        Tickets::new(self.expired.count - self.omitted, self.tickets)
     }
 }
 
@@ -176,7 +176,7 @@ impl QueuedCommand {
             Self::InSession(op, command) => matches!(**op, SessionOp::Command { .. }) && selects(command),
             Self::Batch(count, body) => {
                 client_commands(EntryKind::Commands, Commands::new(*count, body.clone()))
-                    .any(|it| selects(&it))
+                    .any(|command| selects(&command))
             }
         }
     }
@@ -220,8 +220,8 @@ impl<P> Queue<P> {
         let first = self.queued.front()?;
         let (deadline, kind) = (first.deadline, first.request.kind());
         let (commands, bytes) = self.fitting(kind, bytes_max);
-        let of_sessions = if kind == EntryKind::Sessions { commands * SessionOp::BYTES_MAX } else { 0 };
-        let mut body = BytesMut::with_capacity(bytes + of_sessions);
+        let session_op_bytes = if kind == EntryKind::Sessions { commands * SessionOp::BYTES_MAX } else { 0 };
+        let mut body = BytesMut::with_capacity(bytes + session_op_bytes);
         let (mut count, mut tickets) = (0, Vec::with_capacity(commands));
         let (mut latest, mut later_deadlines) = (deadline, VecDeque::new());
         while let Some(next) = self.queued.front().filter(|next| next.request.kind() == kind) {
@@ -269,10 +269,10 @@ impl<P> Queue<P> {
     }
 
     /// Removes the commands whose deadline has passed. All commands have the same timeout, so the queue is sorted by deadline.
-    pub(crate) fn take_late(&mut self, now: Time) -> impl Iterator<Item = P> + '_ {
+    pub(crate) fn take_expired(&mut self, now: Time) -> impl Iterator<Item = P> + '_ {
         std::iter::from_fn(move || {
             self.deadline().filter(|deadline| *deadline <= now)?;
-            self.queued.pop_front().map(|late| late.ticket)
+            self.queued.pop_front().map(|expired| expired.ticket)
         })
     }
 
@@ -339,11 +339,11 @@ mod tests {
     #[test]
     fn next_lone_batch_is_not_copied() {
         let alone = batch(2, 6);
-        let QueuedCommand::Batch(_, body) = &alone else { panic!("it is one") };
+        let QueuedCommand::Batch(_, body) = &alone else { panic!("expected a batch") };
         let (bytes, at) = (body.clone(), body.as_ptr());
         let mut queue = Queue::new();
         queue.push(alone, 0, Time::ZERO);
-        let proposed = queue.next(5).expect("something is queued");
+        let proposed = queue.next(5).expect("a command is queued");
         assert_eq!((proposed.count, &proposed.body, proposed.body.as_ptr()), (2, &bytes, at));
         assert_eq!((proposed.tickets, queue.is_empty()), (vec![0], true));
     }
@@ -352,7 +352,7 @@ mod tests {
     fn next_long_queue_allocates_only_for_one_entry() {
         let mut queue = Queue::new();
         (0..10_000).for_each(|ticket| queue.push(command(6), ticket, Time::ZERO));
-        let first = queue.next(1000).expect("something is queued");
+        let first = queue.next(1000).expect("a command is queued");
         assert_eq!((first.tickets.len(), first.tickets.capacity()), (100, 100));
     }
 

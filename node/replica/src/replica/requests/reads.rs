@@ -122,9 +122,9 @@ impl<R> Reads<R> {
     /// Returns whether there is no read, round or timer. If so, only [`push`](Self::push) and [`begin_remote`](Self::begin_remote) have any
     /// effect.
     #[inline]
-    pub(crate) fn have_no_work(&self) -> bool {
-        let are_none = self.queue.is_empty() && self.leased.is_empty() && self.by_read_index.is_empty();
-        are_none
+    pub(crate) fn has_no_work(&self) -> bool {
+        let has_no_reads = self.queue.is_empty() && self.leased.is_empty() && self.by_read_index.is_empty();
+        has_no_reads
             && self.rounds.is_empty()
             && !self.refresh
             && self.freshness.is_idle()
@@ -158,7 +158,7 @@ impl<R> Reads<R> {
 
     /// Handles the engine's result for a round. `index` is `None` for a rejection. For a remote round, returns the requester, which needs a
     /// response.
-    pub(crate) fn ended(&mut self, now: Time, id: ReadId, index: Option<Index>) -> Option<Requester> {
+    pub(crate) fn end_round(&mut self, now: Time, id: ReadId, index: Option<Index>) -> Option<Requester> {
         match self.rounds.remove(id)? {
             Round::Remote(requester) => Some(requester),
             local @ Round::Local { .. } => {
@@ -185,7 +185,7 @@ impl<R> Reads<R> {
             return self.queue_again(lease, reads);
         };
         if !lease {
-            self.freshness.learned(index, asked);
+            self.freshness.record_round(index, asked);
         }
         if !reads.is_empty() {
             self.by_read_index.entry(index).or_default().extend(reads);
@@ -197,8 +197,8 @@ impl<R> Reads<R> {
     }
 
     /// Moves the reads whose read index is at most `applied` to `ready`.
-    pub(crate) fn ready(&mut self, applied: Index, ready: &mut Vec<R>) {
-        self.freshness.applied(applied);
+    pub(crate) fn take_ready(&mut self, applied: Index, ready: &mut Vec<R>) {
+        self.freshness.mark_applied(applied);
         while let Some(first) = self.by_read_index.first_entry().filter(|first| *first.key() <= applied) {
             ready.extend(first.remove().into_iter().map(|read| read.ticket));
         }
@@ -238,7 +238,7 @@ impl<R> Reads<R> {
             return;
         }
         let mut next = Time::MAX;
-        let mut sift = |reads: &mut Vec<QueuedRead<R>>| {
+        let mut fail_expired = |reads: &mut Vec<QueuedRead<R>>| {
             let late = reads.extract_if(.., |read| read.deadline <= now);
             self.failed.extend(late.map(|read| {
                 let waited = now.since(read.asked);
@@ -246,12 +246,12 @@ impl<R> Reads<R> {
             }));
             next = reads.iter().map(|read| read.deadline).min().map_or(next, |first| next.min(first));
         };
-        sift(&mut self.queue);
-        sift(&mut self.leased);
-        self.by_read_index.values_mut().for_each(&mut sift);
+        fail_expired(&mut self.queue);
+        fail_expired(&mut self.leased);
+        self.by_read_index.values_mut().for_each(&mut fail_expired);
         for round in self.rounds.values_mut() {
             if let Round::Local { reads, .. } = round {
-                sift(reads);
+                fail_expired(reads);
             }
         }
         self.by_read_index.retain(|_, reads| !reads.is_empty());
@@ -280,7 +280,7 @@ mod tests {
     const SECOND: Generation = Generation::new(2, NodeId(2));
 
     /// Returns a `Reads` in which a round with these reads has begun, and the round's ID.
-    fn begun(tickets: &[&'static str]) -> (Reads<&'static str>, ReadId) {
+    fn with_round(tickets: &[&'static str]) -> (Reads<&'static str>, ReadId) {
         let second = Duration::from_secs(1);
         let mut reads = Reads::new(second * 5, second, second);
         for ticket in tickets {
@@ -292,12 +292,12 @@ mod tests {
 
     #[test]
     fn queued_reads_share_round_and_wait_for_apply() {
-        let ((mut reads, round), mut ready) = (begun(&["a", "b"]), Vec::new());
-        assert_eq!(reads.begin(Time::ZERO, FIRST), None, "both are asked for");
-        assert_eq!(reads.ended(Time::ZERO, round, Some(Index(3))), None);
-        reads.ready(Index(2), &mut ready);
+        let ((mut reads, round), mut ready) = (with_round(&["a", "b"]), Vec::new());
+        assert_eq!(reads.begin(Time::ZERO, FIRST), None, "the round covers both reads");
+        assert_eq!(reads.end_round(Time::ZERO, round, Some(Index(3))), None);
+        reads.take_ready(Index(2), &mut ready);
         assert!(ready.is_empty() && !reads.is_empty());
-        reads.ready(Index(3), &mut ready);
+        reads.take_ready(Index(3), &mut ready);
         assert!(reads.is_empty());
         assert_eq!(ready, ["a", "b"]);
     }
@@ -306,15 +306,15 @@ mod tests {
     fn read_without_deadline_counts_as_work() {
         for level in [ReadLevel::Linearizable, ReadLevel::Lease, ReadLevel::AtLeast(Index(1))] {
             let mut reads = Reads::new(Duration::MAX, Duration::MAX, Duration::MAX);
-            assert!(reads.have_no_work());
+            assert!(reads.has_no_work());
             reads.push(Time::ZERO, level, "a", &mut Vec::new());
-            assert!(!reads.have_no_work(), "{level:?}");
+            assert!(!reads.has_no_work(), "{level:?}");
         }
     }
 
     #[test]
     fn round_after_leader_change_is_retried() {
-        let (mut reads, lost) = begun(&["a"]);
+        let (mut reads, lost) = with_round(&["a"]);
         reads.retry_stale_rounds(Time::ZERO, FIRST);
         assert_eq!(reads.begin(Time::ZERO, FIRST), None, "a response may arrive");
         reads.retry_stale_rounds(Time::ZERO, SECOND);

@@ -36,7 +36,7 @@ impl Delegations {
         Self { timeout, delegated: BTreeMap::new() }
     }
 
-    pub(crate) fn are_none(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.delegated.is_empty()
     }
 
@@ -55,7 +55,7 @@ impl Delegations {
     }
 
     pub(crate) fn insert(&mut self, now: Time, to: NodeId, by: NodeId, least: Index) {
-        let until = self.waits_until(now);
+        let until = self.report_deadline(now);
         self.delegated.insert(to, Delegated { by, least, until });
     }
 
@@ -65,21 +65,21 @@ impl Delegations {
     }
 
     /// Returns the deadline for a follower's next progress report.
-    fn waits_until(&self, now: Time) -> Time {
+    fn report_deadline(&self, now: Time) -> Time {
         if mutated("node/relay-waited-for-without-end") {
             return Time::MAX;
         }
         now + self.timeout
     }
 
-    /// Returns the number of transfers that are delegated to the follower `of`.
-    pub(crate) fn load(&self, of: NodeId) -> usize {
-        self.delegated.values().filter(|delegated| delegated.by == of).count()
+    /// Returns the number of transfers that are delegated to the follower `follower`.
+    pub(crate) fn load(&self, follower: NodeId) -> usize {
+        self.delegated.values().filter(|delegated| delegated.by == follower).count()
     }
 
     /// Extends the deadline after a progress report from `by`.
     pub(crate) fn record_progress(&mut self, now: Time, to: NodeId, by: NodeId) {
-        let until = self.waits_until(now);
+        let until = self.report_deadline(now);
         if let Some(delegated) = self.delegated.get_mut(&to).filter(|delegated| delegated.by == by) {
             delegated.until = until;
         }
@@ -123,28 +123,32 @@ mod tests {
     fn delegation_progress_report_extends_deadline() {
         let (mut delegations, later) = (delegated(), Time::ZERO + TIMEOUT / 2);
         delegations.record_progress(later, PEER, FOLLOWER);
-        assert_eq!(delegations.take_overdue(Time::ZERO + TIMEOUT), None, "it has reported since");
+        assert_eq!(
+            delegations.take_overdue(Time::ZERO + TIMEOUT),
+            None,
+            "the follower has reported progress"
+        );
         assert_eq!(delegations.next_deadline(), later + TIMEOUT);
         assert_eq!(delegations.take_overdue(later + TIMEOUT), Some(PEER), "now the leader sends");
         assert_eq!((delegations.next_deadline(), delegations.load(FOLLOWER)), (Time::MAX, 0));
         assert_eq!(
             (delegated().needed(), delegations.needed()),
             (Index(8), NO_INDEX),
-            "what it may need is kept until then"
+            "entries are retained only while the transfer is delegated"
         );
     }
 
     #[test]
     fn delegation_report_from_other_follower_is_ignored() {
         let mut delegations = delegated();
-        assert!(!delegations.end(PEER, NodeId(4)), "another was delegated since");
+        assert!(!delegations.end(PEER, NodeId(4)), "the transfer is delegated to another follower");
         delegations.record_progress(Time::ZERO + TIMEOUT / 2, PEER, NodeId(4));
         assert_eq!(
             delegations.next_deadline(),
             Time::ZERO + TIMEOUT,
-            "nor does another's report count for it"
+            "another follower's report does not extend the deadline"
         );
         assert!(delegations.end(PEER, FOLLOWER));
-        assert!(!delegations.end(PEER, FOLLOWER), "once");
+        assert!(!delegations.end(PEER, FOLLOWER), "a delegation ends only once");
     }
 }

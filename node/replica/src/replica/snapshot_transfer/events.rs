@@ -32,20 +32,20 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let members = self.engine.membership();
         let mut peers = Vec::new();
         self.engine.progress(&mut peers);
-        let holds = peers.iter().filter(|peer| {
-            let has_it = !peer.needs_snapshot && peer.matched >= self.log.compacted;
-            has_it && peer.peer != to && members.contains(peer.peer)
+        let candidates = peers.iter().filter(|peer| {
+            let is_up_to_date = !peer.needs_snapshot && peer.matched >= self.log.compacted;
+            is_up_to_date && peer.peer != to && members.contains(peer.peer)
         });
         let load = |follower| self.transfers.delegations.load(follower);
-        let best = holds.min_by_key(|peer| (load(peer.peer), Reverse(peer.matched), peer.peer));
+        let best = candidates.min_by_key(|peer| (load(peer.peer), Reverse(peer.matched), peer.peer));
         best.map(|peer| peer.peer)
     }
 
     /// Handles a leader's request to send this node's newest snapshot to `to`, if the snapshot reaches index `least`.
     pub(crate) fn snapshot_delegated(&mut self, leader: NodeId, to: NodeId, least: Index) {
-        let has_it = self.apply.snapshot >= least && self.apply.snapshot > Index::ZERO;
+        let is_up_to_date = self.apply.snapshot >= least && self.apply.snapshot > Index::ZERO;
         let is_peer = to != self.cx.identity.node && self.engine.membership().contains(to);
-        self.transfers.send_for(leader, to, has_it && is_peer, &mut self.cx);
+        self.transfers.send_for(leader, to, is_up_to_date && is_peer, &mut self.cx);
     }
 
     /// Reports the result of an [`Action::ReadChunk`](crate::Action::ReadChunk).
@@ -53,7 +53,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.cx.now = now;
         match chunk {
             Ok(chunk) => {
-                if self.transfers.sending.sent(now, to, &chunk) {
+                if self.transfers.sending.record_sent(now, to, &chunk) {
                     let Chunk { mark, total, offset, bytes } = chunk;
                     let message = NodeMessage::Chunk { mark, total, offset };
                     self.cx.send_with(to, &message, Attachment::from(bytes), None);
@@ -68,7 +68,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Reports that the snapshot at `index` from the peer `from` is written up to `offset`.
     pub fn chunk_written(&mut self, from: NodeId, index: Index, offset: u64) {
-        self.cx.send(from, PeerMessage::ChunkTaken { index, offset });
+        self.cx.send(from, PeerMessage::ChunkAck { index, offset });
     }
 
     /// Reports that a peer's snapshot is complete and durable.
@@ -80,8 +80,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Handles a peer's acknowledgement of a snapshot chunk.
-    pub(crate) fn chunk_taken(&mut self, from: NodeId, index: Index, offset: u64) {
-        if self.transfers.acknowledged(from, index, offset, &mut self.cx) {
+    pub(crate) fn chunk_acknowledged(&mut self, from: NodeId, index: Index, offset: u64) {
+        if self.transfers.handle_ack(from, index, offset, &mut self.cx) {
             self.end_transfer(from, Some(index));
         }
     }
@@ -110,7 +110,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Reports the end of a transfer to this node's engine. `upto` is the snapshot's index, or `None` after a failure.
     pub(crate) fn snapshot_sent(&mut self, to: NodeId, upto: Option<Index>) {
         if let Some(upto) = upto {
-            self.apply.retention.expect(self.cx.now, to, upto.next());
+            self.apply.retention.retain_for(self.cx.now, to, upto.next());
         }
         self.step(Event::SnapshotSent { to, upto });
     }

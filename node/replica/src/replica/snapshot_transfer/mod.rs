@@ -46,7 +46,7 @@ impl SnapshotTransfers {
     }
 
     /// Records that all writes up to `seq` are durable.
-    pub(crate) fn durable(&mut self, seq: WriteSeq, commit: Index, cx: &mut Context) {
+    pub(crate) fn mark_durable(&mut self, seq: WriteSeq, commit: Index, cx: &mut Context) {
         if let Some(waiting) =
             self.origin_write.take_if(|write| write.seq <= seq).and_then(|write| write.waiting)
         {
@@ -66,7 +66,7 @@ impl SnapshotTransfers {
         let (index, total) = (chunk.mark.index, chunk.total);
         if index <= commit {
             // This node already has the entries. The acknowledgement ends the transfer.
-            cx.send(from, PeerMessage::ChunkTaken { index, offset: total });
+            cx.send(from, PeerMessage::ChunkAck { index, offset: total });
         } else if chunk.bytes.is_empty() || chunk.offset >= total {
             cx.warn(format!("node {from} sent an invalid snapshot chunk; it was dropped"));
         } else if let Some(write) = &mut self.origin_write {
@@ -76,8 +76,8 @@ impl SnapshotTransfers {
         }
     }
 
-    pub(crate) fn are_none(&self) -> bool {
-        self.sending.are_none() && self.delegations.are_none()
+    pub(crate) fn is_empty(&self) -> bool {
+        self.sending.is_empty() && self.delegations.is_empty()
     }
 
     /// Returns the lowest index that a peer will need after a snapshot in flight.
@@ -87,7 +87,7 @@ impl SnapshotTransfers {
 
     /// Starts sending this node's newest snapshot to `to`.
     pub(crate) fn send(&mut self, to: NodeId, cx: &mut Context) {
-        read(self.sending.begin(to), cx);
+        request_read(self.sending.begin(to), cx);
     }
 
     /// Asks the follower `by` to send a snapshot that reaches at least index `least` to `to`.
@@ -98,18 +98,18 @@ impl SnapshotTransfers {
         cx.send(by, PeerMessage::SnapshotDelegated { to, least });
     }
 
-    /// Starts a transfer that `leader` has delegated to this node. Reports a failure instead unless `can` is set.
-    pub(crate) fn send_for(&mut self, leader: NodeId, to: NodeId, can: bool, cx: &mut Context) {
+    /// Starts a transfer that `leader` has delegated to this node. Reports a failure instead unless `can_send` is set.
+    pub(crate) fn send_for(&mut self, leader: NodeId, to: NodeId, can_send: bool, cx: &mut Context) {
         // The end of a transfer for this node's own engine is reported only to that engine.
-        if can && !self.sending.is_sending_itself(to) {
-            read(self.sending.begin_for(cx.now, to, leader), cx);
+        if can_send && !self.sending.is_sending_itself(to) {
+            request_read(self.sending.begin_for(cx.now, to, leader), cx);
         } else {
             cx.send(leader, PeerMessage::SnapshotProgress { to, progress: TransferProgress::Failed });
         }
     }
 
     /// Handles a progress report on a delegated transfer. Returns the snapshot's index if the transfer has completed.
-    pub(crate) fn reported(
+    pub(crate) fn handle_progress(
         &mut self,
         by: NodeId,
         to: NodeId,
@@ -156,18 +156,18 @@ impl SnapshotTransfers {
     /// Requests the chunks that have timed out again. Returns a peer whose transfer has failed. Call it until it returns `None`.
     pub(crate) fn retry(&mut self, cx: &mut Context) -> Option<NodeId> {
         loop {
-            match self.sending.overdue(cx.now)? {
-                Ok(again) => read(Some(again), cx),
+            match self.sending.take_overdue(cx.now)? {
+                Ok(again) => request_read(Some(again), cx),
                 Err(to) => return Some(to),
             }
         }
     }
 
     /// Handles the acknowledgement of the snapshot at `index` up to `offset`. Returns whether the transfer is complete.
-    pub(crate) fn acknowledged(&mut self, to: NodeId, index: Index, offset: u64, cx: &mut Context) -> bool {
+    pub(crate) fn handle_ack(&mut self, to: NodeId, index: Index, offset: u64, cx: &mut Context) -> bool {
         let is_complete = self.sending.is_complete(to, index, offset);
         if !is_complete {
-            read(self.sending.acknowledged(cx.now, to, index, offset), cx);
+            request_read(self.sending.handle_ack(cx.now, to, index, offset), cx);
         }
         is_complete
     }
@@ -184,7 +184,7 @@ impl SnapshotTransfers {
     }
 }
 
-fn read(chunk: Option<ChunkRead>, cx: &mut Context) {
+fn request_read(chunk: Option<ChunkRead>, cx: &mut Context) {
     cx.actions.extend(chunk.map(Action::ReadChunk));
 }
 
@@ -204,9 +204,9 @@ mod tests {
         let mut transfers = SnapshotTransfers::new(Duration::from_secs(1));
         transfers.await_origin(WriteSeq(2));
         transfers.receive(from, store, chunk.clone(), Index::ZERO, &mut cx);
-        transfers.durable(WriteSeq(1), Index::ZERO, &mut cx);
+        transfers.mark_durable(WriteSeq(1), Index::ZERO, &mut cx);
         assert!(cx.actions.is_empty());
-        transfers.durable(WriteSeq(2), Index::ZERO, &mut cx);
+        transfers.mark_durable(WriteSeq(2), Index::ZERO, &mut cx);
         assert_eq!(cx.actions, [Action::WriteChunk(ChunkWrite { from, store, chunk })]);
     }
 
@@ -216,7 +216,7 @@ mod tests {
         let mut transfers = SnapshotTransfers::new(Duration::from_secs(1));
         transfers.delegate(to, by, Index(9), &mut cx);
         assert!(cx.actions.is_empty() && transfers.needed() == Index(10));
-        assert_eq!(transfers.reported(by, to, TransferProgress::Failed, &mut cx), None);
+        assert_eq!(transfers.handle_progress(by, to, TransferProgress::Failed, &mut cx), None);
         assert_eq!(cx.actions, [Action::ReadChunk(ChunkRead { to, index: None, offset: 0 })]);
     }
 }

@@ -119,7 +119,7 @@ impl Transfers {
     }
 
     /// Records that a chunk was read and is being sent. Returns `false` if the chunk is no longer needed.
-    pub(crate) fn sent(&mut self, now: Time, to: NodeId, chunk: &Chunk) -> bool {
+    pub(crate) fn record_sent(&mut self, now: Time, to: NodeId, chunk: &Chunk) -> bool {
         let Some(sending) = self.sending.get_mut(&to) else { return false };
         let index = chunk.mark.index;
         if sending.offset != chunk.offset || sending.index.is_some_and(|known| known != index) {
@@ -140,7 +140,7 @@ impl Transfers {
 
     /// Handles an acknowledgement up to `offset`, and returns the next chunk to read. Returns `None` if that chunk is already in flight.
     /// The acknowledgement then belongs to a duplicate, and sending again would perpetuate the duplication.
-    pub(crate) fn acknowledged(
+    pub(crate) fn handle_ack(
         &mut self,
         now: Time,
         to: NodeId,
@@ -153,8 +153,8 @@ impl Transfers {
         }
         // Measure only chunks that were sent once, because otherwise it is unknown which copy was acknowledged (Karn and Partridge 1987).
         if sending.attempts == 0 {
-            let usual = now.since(sending.sent_at) * 2;
-            sending.timeout = usual.clamp(self.retry_after, self.retry_after * TIMEOUT_FACTOR_MAX);
+            let measured = now.since(sending.sent_at) * 2;
+            sending.timeout = measured.clamp(self.retry_after, self.retry_after * TIMEOUT_FACTOR_MAX);
         }
         sending.attempts = if offset > sending.offset { 0 } else { sending.attempts + 1 };
         sending.offset = offset;
@@ -190,7 +190,7 @@ impl Transfers {
         after.min().unwrap_or(NO_INDEX)
     }
 
-    pub(crate) fn are_none(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.sending.is_empty()
     }
 
@@ -207,7 +207,7 @@ impl Transfers {
 
     /// Returns `Ok` with a chunk that has timed out and must be read again. Returns `Err` with a peer whose transfer must fail, after too
     /// many attempts or too long without a connection.
-    pub(crate) fn overdue(&mut self, now: Time) -> Option<Result<ChunkRead, NodeId>> {
+    pub(crate) fn take_overdue(&mut self, now: Time) -> Option<Result<ChunkRead, NodeId>> {
         if let Some((to, _)) = self.sending.iter().find(|(_, sending)| self.fails_at(sending) <= now) {
             return Some(Err(*to));
         }
@@ -240,10 +240,10 @@ mod tests {
     }
 
     /// Returns a transfer whose first chunk has been sent.
-    fn begun() -> Transfers {
+    fn started_transfer() -> Transfers {
         let mut transfers = Transfers::new(RETRY_AFTER);
-        let first = transfers.begin(PEER).expect("it is new");
-        assert!(transfers.sent(Time::ZERO, PEER, &chunk(first.offset)));
+        let first = transfers.begin(PEER).expect("no transfer is in flight");
+        assert!(transfers.record_sent(Time::ZERO, PEER, &chunk(first.offset)));
         transfers
     }
 
@@ -255,7 +255,7 @@ mod tests {
         let mut next = transfers.begin(PEER);
         loop {
             if let Some(read) = next.take() {
-                assert!(transfers.sent(now, PEER, &chunk(read.offset)));
+                assert!(transfers.record_sent(now, PEER, &chunk(read.offset)));
                 free_at = free_at.max(now) + chunk_takes;
                 acks.push((free_at, read.offset + 1));
                 sent += 1;
@@ -267,10 +267,10 @@ mod tests {
                 if transfers.is_complete(PEER, Index(9), offset) || offset == TOTAL {
                     return (sent, now);
                 }
-                next = transfers.acknowledged(now, PEER, Index(9), offset);
+                next = transfers.handle_ack(now, PEER, Index(9), offset);
             } else {
-                next = transfers.overdue(now).and_then(Result::ok);
-                assert!(next.is_some(), "given up");
+                next = transfers.take_overdue(now).and_then(Result::ok);
+                assert!(next.is_some(), "the transfer failed");
             }
         }
     }
@@ -291,28 +291,29 @@ mod tests {
 
     #[test]
     fn unacknowledged_chunk_is_resent_until_attempts_run_out() {
-        let mut transfers = begun();
+        let mut transfers = started_transfer();
         for _ in 0..ATTEMPTS_MAX {
             let now = transfers.next_deadline();
-            let again = transfers.overdue(now).expect("it is overdue").expect("it is sent again");
-            assert!(transfers.sent(now, PEER, &chunk(again.offset)));
+            let again =
+                transfers.take_overdue(now).expect("the chunk is overdue").expect("the chunk is resent");
+            assert!(transfers.record_sent(now, PEER, &chunk(again.offset)));
         }
         let now = transfers.next_deadline();
-        assert_eq!(transfers.overdue(now).expect("it is overdue").err(), Some(PEER));
+        assert_eq!(transfers.take_overdue(now).expect("the chunk is overdue").err(), Some(PEER));
         assert!(now < Time::ZERO + RETRY_AFTER * TIMEOUT_FACTOR_MAX * ATTEMPTS_MAX);
     }
 
     #[test]
     fn unreachable_peer_fails_transfer_early() {
-        let mut transfers = begun();
+        let mut transfers = started_transfer();
         transfers.set_reachable(Time(1), PEER, false);
         transfers.set_reachable(Time(2), PEER, true);
         transfers.set_reachable(Time(3), PEER, false);
         transfers.set_reachable(Time(4), PEER, false);
         let ended = loop {
             let now = transfers.next_deadline();
-            match transfers.overdue(now).expect("it is overdue") {
-                Ok(again) => assert!(transfers.sent(now, PEER, &chunk(again.offset))),
+            match transfers.take_overdue(now).expect("the chunk is overdue") {
+                Ok(again) => assert!(transfers.record_sent(now, PEER, &chunk(again.offset))),
                 Err(gone) => break (gone, now),
             }
         };
@@ -322,10 +323,10 @@ mod tests {
     /// Some transports do not report that a peer is reachable again.
     #[test]
     fn acknowledgement_from_unreachable_peer_keeps_transfer() {
-        let mut transfers = begun();
+        let mut transfers = started_transfer();
         transfers.set_reachable(Time(1), PEER, false);
-        transfers.acknowledged(Time(2), PEER, chunk(0).mark.index, 5).expect("the next chunk");
-        assert_eq!(transfers.next_deadline(), Time::MAX, "it is being read");
+        transfers.handle_ack(Time(2), PEER, chunk(0).mark.index, 5).expect("the next chunk");
+        assert_eq!(transfers.next_deadline(), Time::MAX, "the next chunk is being read");
     }
 
     /// A follower with a delegated transfer is elected. Its own engine now waits for the end of the transfer.
@@ -342,9 +343,9 @@ mod tests {
 
     #[test]
     fn restarted_receiver_sets_resume_offset() {
-        let mut transfers = begun();
-        assert_eq!(transfers.acknowledged(Time(1), PEER, Index(9), 3).map(|read| read.offset), Some(3));
-        assert!(transfers.sent(Time(2), PEER, &chunk(3)));
-        assert_eq!(transfers.acknowledged(Time(3), PEER, Index(9), 0).map(|read| read.offset), Some(0));
+        let mut transfers = started_transfer();
+        assert_eq!(transfers.handle_ack(Time(1), PEER, Index(9), 3).map(|read| read.offset), Some(3));
+        assert!(transfers.record_sent(Time(2), PEER, &chunk(3)));
+        assert_eq!(transfers.handle_ack(Time(3), PEER, Index(9), 0).map(|read| read.offset), Some(0));
     }
 }

@@ -12,34 +12,34 @@ fn queue(config: NodeConfig, apply_bytes_max: usize, applied: Index) -> ApplyQue
 
 #[test]
 fn snapshot_after_byte_limit_is_due_and_retains_tail() {
-    let policy = NodeConfig {
+    let config = NodeConfig {
         snapshot_every_bytes: 8 << 20,
         snapshot_every_entries: u64::MAX,
         keep_bytes: 2 << 20,
         keep_bytes_max: 5 << 20,
         ..NodeConfig::default()
     };
-    let mut queue = queue(policy, usize::MAX, Index::ZERO);
+    let mut queue = queue(config, usize::MAX, Index::ZERO);
     (1..=7).for_each(|_| queue.dispatch(1 << 20, DURABLE));
     assert!(!queue.begin_snapshot_if_due());
     queue.dispatch(1 << 20, DURABLE);
     assert!(queue.begin_snapshot_if_due());
-    assert!(!queue.begin_snapshot_if_due(), "one at a time");
+    assert!(!queue.begin_snapshot_if_due(), "only 1 snapshot is in progress at a time");
     assert_eq!(queue.keep_from(Index(8), NO_INDEX), Index(6));
     assert_eq!(
         queue.keep_from(Index(8), Index(7)),
         Index(4),
-        "others need it, and what was sent to them may be lost"
+        "a lagging member needs entry 7, and earlier entries in flight may be lost"
     );
-    assert_eq!(queue.keep_from(Index(8), Index(2)), Index(3), "there is a limit to what is kept for others");
-    queue.snapshot_ended();
-    assert!(!queue.begin_snapshot_if_due(), "counting begins anew");
+    assert_eq!(queue.keep_from(Index(8), Index(2)), Index(3), "`keep_bytes_max` limits the retention");
+    queue.end_snapshot();
+    assert!(!queue.begin_snapshot_if_due(), "a snapshot resets the counters");
 }
 
 #[test]
 fn snapshot_every_entries_zero_disables_entry_trigger() {
-    let policy = NodeConfig { snapshot_every_entries: 0, ..NodeConfig::default() };
-    let mut queue = queue(policy, usize::MAX, Index::ZERO);
+    let config = NodeConfig { snapshot_every_entries: 0, ..NodeConfig::default() };
+    let mut queue = queue(config, usize::MAX, Index::ZERO);
     assert!(!queue.begin_snapshot_if_due(), "nothing has happened yet");
     queue.dispatch(1 << 20, DURABLE);
     assert!(!queue.begin_snapshot_if_due());
@@ -49,22 +49,22 @@ fn snapshot_every_entries_zero_disables_entry_trigger() {
 
 #[test]
 fn log_offsets_entry_triggered_snapshots_stay_bounded() {
-    let policy = NodeConfig {
+    let config = NodeConfig {
         snapshot_every_bytes: u64::MAX,
         snapshot_every_entries: 100,
         keep_bytes: 10_000,
         keep_bytes_max: 50_000,
         ..NodeConfig::default()
     };
-    let mut queue = queue(policy, usize::MAX, Index::ZERO);
+    let mut queue = queue(config, usize::MAX, Index::ZERO);
     for index in (100..=100_000).step_by(100) {
         (0..100).for_each(|_| queue.dispatch(1_000, DURABLE));
         assert!(queue.begin_snapshot_if_due());
         assert_eq!(queue.keep_from(Index(index), NO_INDEX), Index(index - 10));
         assert_eq!(queue.keep_from(Index(index), Index(index - 20)), Index(index - 31));
         assert_eq!(queue.keep_from(Index(index), Index(1)), Index(index - 50));
-        queue.snapshot_ended();
-        assert!(queue.near.count() + queue.far.count() <= 11 + 51);
+        queue.end_snapshot();
+        assert!(queue.usual_offsets.count() + queue.lagging_offsets.count() <= 11 + 51);
     }
 }
 
@@ -76,7 +76,7 @@ fn dispatch_over_budget_waits_for_apply() {
     assert!(queue.has_capacity());
     queue.dispatch(60, DURABLE);
     assert!(!queue.has_capacity());
-    queue.applied_upto(Index(5));
+    queue.mark_applied_upto(Index(5));
     assert!(queue.has_capacity());
     assert_eq!(queue.applied(), Index(5));
 }
@@ -86,25 +86,25 @@ fn dispatch_during_restore_waits() {
     let mut queue = queue(NodeConfig::default(), 100, Index(4));
     queue.dispatch(60, DURABLE);
     queue.skip_to(Index(90));
-    queue.applied_upto(Index(5));
+    queue.mark_applied_upto(Index(5));
     assert!(!queue.has_capacity());
-    queue.applied_upto(Index(90));
+    queue.mark_applied_upto(Index(90));
     assert!(queue.has_capacity());
     assert_eq!(queue.next(), Index(91));
     queue.skip_to(Index(90));
-    assert!(queue.has_capacity(), "it is there already, so no report of its restore will come");
+    assert!(queue.has_capacity(), "entry 90 is already applied, so no restore will be reported");
 }
 
 #[test]
 fn run_ahead_over_budget_or_snapshot_due_waits() {
-    let policy = NodeConfig { snapshot_every_entries: 4, ..NodeConfig::default() };
-    let mut queue = queue(policy, usize::MAX, Index::ZERO);
+    let config = NodeConfig { snapshot_every_entries: 4, ..NodeConfig::default() };
+    let mut queue = queue(config, usize::MAX, Index::ZERO);
     queue.dispatch(60, Index(1));
     queue.dispatch(60, Index(1));
     assert!(queue.may_run_ahead());
     queue.dispatch(60, Index(1));
     assert!(!queue.may_run_ahead());
-    queue.durable_upto(Index(2));
+    queue.mark_durable_upto(Index(2));
     assert!(queue.may_run_ahead());
     queue.dispatch(1, Index(2));
     assert!(!queue.may_run_ahead(), "a snapshot is due");
@@ -117,22 +117,25 @@ fn first_snapshot_failed_is_not_retried_at_once() {
     let mut queue = queue(NodeConfig::default(), usize::MAX, Index::ZERO);
     queue.guard_first_entry(Index::ZERO);
     queue.replace_first_entry();
-    assert!(!queue.begin_snapshot_if_due(), "there is nothing but that state");
+    assert!(!queue.begin_snapshot_if_due(), "no entry has been dispatched yet");
     queue.dispatch(60, DURABLE);
     assert!(queue.begin_snapshot_if_due());
-    queue.snapshot_ended();
+    queue.end_snapshot();
     queue.dispatch(60, DURABLE);
     assert!(!queue.begin_snapshot_if_due() && queue.lacks_first_snapshot());
     assert_eq!(
         queue.keep_from(Index(2), NO_INDEX),
         Index(2),
-        "the first entry goes, and the usual tail stays"
+        "entry 1 is compacted, and the usual tail is retained"
     );
     assert!(!queue.lacks_first_snapshot());
     queue.guard_first_entry(Index::ZERO);
     queue.replace_first_entry();
     queue.skip_to(Index(90));
-    assert!(!queue.begin_snapshot_if_due() && !queue.lacks_first_snapshot(), "another's snapshot has it");
+    assert!(
+        !queue.begin_snapshot_if_due() && !queue.lacks_first_snapshot(),
+        "a peer's snapshot has replaced entry 1"
+    );
 }
 
 #[test]

@@ -9,51 +9,54 @@ const TEN_YEARS: i64 = 87_660 * HOUR;
 
 /// The timekeeper of node 1 in a simulated cluster. Each clock is given as its offset from real time, in milliseconds.
 struct Cluster {
-    keeper: Timekeeper,
+    timekeeper: Timekeeper,
     members: Membership,
     now: Time,
-    own: i64,
+    own_offset: i64,
 }
 
 impl Cluster {
-    fn new(voters: u64, own: i64) -> Self {
+    fn new(voters: u64, own_offset: i64) -> Self {
         let members = Membership::of_voters((1..=voters).map(NodeId)).unwrap();
-        Self { keeper: Timekeeper::default(), members, now: Time(5_000_000_000), own }
+        Self { timekeeper: Timekeeper::default(), members, now: Time(5_000_000_000), own_offset }
     }
 
-    fn real(&self) -> LogTime {
+    fn real_time(&self) -> LogTime {
         LogTime(BEGIN + self.now.0 / 1_000_000)
     }
 
-    fn wall(&self, ahead: i64) -> LogTime {
-        LogTime(self.real().0.saturating_add_signed(ahead))
+    fn wall(&self, log_offset: i64) -> LogTime {
+        LogTime(self.real_time().0.saturating_add_signed(log_offset))
     }
 
     fn record_reading(&mut self, from: u64, wall: Option<i64>, log: Option<i64>) {
-        let reading = ClockReading { wall: wall.map(|it| self.wall(it)), log: log.map(|it| self.wall(it)) };
-        self.keeper.record_reading(NodeId(from), self.now, self.now, reading);
+        let reading = ClockReading {
+            wall: wall.map(|offset| self.wall(offset)),
+            log: log.map(|offset| self.wall(offset)),
+        };
+        self.timekeeper.record_reading(NodeId(from), self.now, self.now, reading);
     }
 
-    fn pass(&mut self, time: Duration) {
+    fn advance(&mut self, time: Duration) {
         self.now = self.now + time;
-        let wall = self.wall(self.own);
-        self.keeper.advance(self.now, wall, &self.members, NodeId(1), SECOND);
+        let wall = self.wall(self.own_offset);
+        self.timekeeper.advance(self.now, wall, &self.members, NodeId(1), SECOND);
     }
 
     /// Returns the offset of log time from real time, in milliseconds.
-    fn ahead(&self) -> Option<i64> {
-        let time = self.keeper.time(self.now)?;
-        Some(time.0.cast_signed() - self.real().0.cast_signed())
+    fn log_offset(&self) -> Option<i64> {
+        let time = self.timekeeper.time(self.now)?;
+        Some(time.0.cast_signed() - self.real_time().0.cast_signed())
     }
 
     /// Returns a cluster in which all members have reported `clocks`, and log time has settled. The first clock belongs to node 1.
-    fn begun(clocks: &[i64]) -> Self {
+    fn settled(clocks: &[i64]) -> Self {
         let mut cluster = Self::new(clocks.len() as u64, clocks[0]);
         for (node, clock) in (1..).zip(clocks).skip(1) {
             cluster.record_reading(node, Some(*clock), None);
         }
-        cluster.pass(CORRECTION_INTERVAL);
-        cluster.pass(SECOND);
+        cluster.advance(CORRECTION_INTERVAL);
+        cluster.advance(SECOND);
         cluster
     }
 }
@@ -64,10 +67,18 @@ const SECOND: Duration = Duration::from_secs(1);
 fn log_time_one_wrong_clock_is_unaffected() {
     for wrong in [HOUR, -HOUR, TEN_YEARS, -TEN_YEARS] {
         for clocks in [[wrong, 0, 3], [3, wrong, 0], [0, 3, wrong]] {
-            let mut cluster = Cluster::begun(&clocks);
-            assert!((0..=3).contains(&cluster.ahead().unwrap()), "{clocks:?}: {:?}", cluster.ahead());
-            cluster.pass(1000 * SECOND);
-            assert!((0..=3).contains(&cluster.ahead().unwrap()), "{clocks:?}: {:?}", cluster.ahead());
+            let mut cluster = Cluster::settled(&clocks);
+            assert!(
+                (0..=3).contains(&cluster.log_offset().unwrap()),
+                "{clocks:?}: {:?}",
+                cluster.log_offset()
+            );
+            cluster.advance(1000 * SECOND);
+            assert!(
+                (0..=3).contains(&cluster.log_offset().unwrap()),
+                "{clocks:?}: {:?}",
+                cluster.log_offset()
+            );
         }
     }
 }
@@ -76,25 +87,25 @@ fn log_time_one_wrong_clock_is_unaffected() {
 fn log_time_before_majority_reports_is_unknown() {
     let mut cluster = Cluster::new(5, TEN_YEARS);
     cluster.record_reading(2, Some(0), None);
-    cluster.pass(SECOND);
-    assert_eq!(cluster.ahead(), None);
+    cluster.advance(SECOND);
+    assert_eq!(cluster.log_offset(), None);
     // Clocks are missing, and 2 clocks may be wrong, so the earliest clock counts.
     cluster.record_reading(3, Some(TEN_YEARS), None);
-    cluster.pass(SECOND);
-    assert_eq!(cluster.ahead(), Some(0));
+    cluster.advance(SECOND);
+    assert_eq!(cluster.log_offset(), Some(0));
 }
 
 #[test]
 fn report_before_settling_resets_log_time() {
     let mut cluster = Cluster::new(3, 0);
-    for (node, clock, ahead) in [(2, -HOUR, -HOUR), (3, 0, 0)] {
+    for (node, clock, log_offset) in [(2, -HOUR, -HOUR), (3, 0, 0)] {
         cluster.record_reading(node, Some(clock), None);
-        cluster.pass(CORRECTION_INTERVAL);
-        assert_eq!(cluster.ahead(), Some(ahead));
+        cluster.advance(CORRECTION_INTERVAL);
+        assert_eq!(cluster.log_offset(), Some(log_offset));
         assert_eq!(
-            cluster.keeper.reading(cluster.now, cluster.real()).log,
+            cluster.timekeeper.reading(cluster.now, cluster.real_time()).log,
             None,
-            "no member is to rely on that yet"
+            "log time is not reported before it has settled"
         );
     }
 }
@@ -104,15 +115,15 @@ fn report_before_settling_resets_log_time() {
 fn correction_before_settling_needs_report_or_interval() {
     let mut cluster = Cluster::new(3, 0);
     cluster.record_reading(2, Some(HOUR), None);
-    cluster.pass(CORRECTION_INTERVAL);
-    cluster.own = -HOUR;
-    cluster.pass(CORRECTION_INTERVAL / 4);
-    assert_eq!(cluster.ahead(), Some(0));
-    cluster.pass(CORRECTION_INTERVAL);
-    assert_eq!(cluster.ahead(), Some(-HOUR));
+    cluster.advance(CORRECTION_INTERVAL);
+    cluster.own_offset = -HOUR;
+    cluster.advance(CORRECTION_INTERVAL / 4);
+    assert_eq!(cluster.log_offset(), Some(0));
+    cluster.advance(CORRECTION_INTERVAL);
+    assert_eq!(cluster.log_offset(), Some(-HOUR));
     cluster.record_reading(3, Some(0), None);
-    cluster.pass(Duration::ZERO);
-    assert_eq!(cluster.ahead(), Some(0));
+    cluster.advance(Duration::ZERO);
+    assert_eq!(cluster.log_offset(), Some(0));
 }
 
 /// This process or its peers were paused, so the time of the response within the round trip is unknown.
@@ -120,19 +131,19 @@ fn correction_before_settling_needs_report_or_interval() {
 fn slow_round_trip_causes_no_skew() {
     const LONG: Duration = Duration::from_secs(600);
     for responded_after in [Duration::ZERO, LONG / 2, LONG] {
-        let mut cluster = Cluster::begun(&[0, 0, 0]);
+        let mut cluster = Cluster::settled(&[0, 0, 0]);
         for _ in 0..2 {
             let asked = cluster.now;
             cluster.now = asked + responded_after;
             let reading = ClockReading { wall: Some(cluster.wall(0)), log: Some(cluster.wall(0)) };
             cluster.now = asked + LONG;
-            [2, 3]
-                .into_iter()
-                .for_each(|node| cluster.keeper.record_reading(NodeId(node), asked, cluster.now, reading));
+            [2, 3].into_iter().for_each(|node| {
+                cluster.timekeeper.record_reading(NodeId(node), asked, cluster.now, reading);
+            });
             let (wall, members) = (cluster.wall(0), &cluster.members);
-            assert_eq!(cluster.keeper.skews(cluster.now, wall, members, NodeId(2)), Some((0, 0)));
-            cluster.pass(CORRECTION_INTERVAL);
-            assert_eq!(cluster.ahead(), Some(0));
+            assert_eq!(cluster.timekeeper.skews(cluster.now, wall, members, NodeId(2)), Some((0, 0)));
+            cluster.advance(CORRECTION_INTERVAL);
+            assert_eq!(cluster.log_offset(), Some(0));
         }
     }
 }
@@ -141,9 +152,9 @@ fn slow_round_trip_causes_no_skew() {
 fn voters_without_clock_reports_are_not_awaited() {
     let mut cluster = Cluster::new(3, 7);
     [2, 3].into_iter().for_each(|node| cluster.record_reading(node, None, None));
-    cluster.pass(SECOND);
-    assert_eq!(cluster.ahead(), Some(7));
-    let reading = cluster.keeper.reading(cluster.now, cluster.wall(7));
+    cluster.advance(SECOND);
+    assert_eq!(cluster.log_offset(), Some(7));
+    let reading = cluster.timekeeper.reading(cluster.now, cluster.wall(7));
     assert_eq!(
         reading,
         ClockReading { wall: Some(cluster.wall(7)), log: None },
@@ -154,17 +165,17 @@ fn voters_without_clock_reports_are_not_awaited() {
 #[test]
 fn log_time_after_clock_jump_slews_by_10_percent() {
     for jump in [HOUR, -HOUR] {
-        let mut cluster = Cluster::begun(&[0, 0, 0]);
-        let pass = |cluster: &mut Cluster| {
-            cluster.own = jump;
-            let log = cluster.ahead();
+        let mut cluster = Cluster::settled(&[0, 0, 0]);
+        let advance = |cluster: &mut Cluster| {
+            cluster.own_offset = jump;
+            let log = cluster.log_offset();
             [2, 3].into_iter().for_each(|node| cluster.record_reading(node, Some(jump), log));
-            cluster.pass(100 * SECOND);
+            cluster.advance(100 * SECOND);
         };
-        pass(&mut cluster);
-        assert_eq!(cluster.ahead(), Some(jump.signum() * 10_000));
-        (0..500).for_each(|_| pass(&mut cluster));
-        assert_eq!(cluster.ahead(), Some(jump), "in the end the wall is right");
+        advance(&mut cluster);
+        assert_eq!(cluster.log_offset(), Some(jump.signum() * 10_000));
+        (0..500).for_each(|_| advance(&mut cluster));
+        assert_eq!(cluster.log_offset(), Some(jump), "log time converges to the wall clocks");
     }
 }
 
@@ -172,66 +183,66 @@ fn log_time_after_clock_jump_slews_by_10_percent() {
 fn restarted_node_adopts_log_time_of_peers() {
     let month = LogTime(BEGIN - 30 * 24 * 3_600_000);
     let mut cluster = Cluster::new(3, 0);
-    cluster.keeper.observe(cluster.now, month);
+    cluster.timekeeper.observe(cluster.now, month);
     [2, 3].into_iter().for_each(|node| cluster.record_reading(node, Some(0), None));
-    cluster.pass(SECOND);
-    assert_eq!(cluster.ahead(), Some(0), "all were off for a month");
+    cluster.advance(SECOND);
+    assert_eq!(cluster.log_offset(), Some(0), "all members were down for a month");
     // The wall clocks of a majority became wrong while other members kept running.
     let mut cluster = Cluster::new(3, HOUR);
     cluster.record_reading(2, Some(HOUR), Some(20));
-    cluster.pass(SECOND);
-    assert_eq!(cluster.ahead(), Some(20));
+    cluster.advance(SECOND);
+    assert_eq!(cluster.log_offset(), Some(20));
 }
 
 #[test]
 fn unset_clock_is_ignored_and_late_set_clock_steps_time() {
     let unset = -BEGIN.cast_signed();
-    let cluster = Cluster::begun(&[0, unset]);
-    assert_eq!(cluster.ahead(), Some(0));
-    let mut cluster = Cluster::begun(&[unset, unset, unset]);
-    assert_eq!(cluster.ahead(), Some(unset), "any time is better than none");
-    cluster.own = 0;
+    let cluster = Cluster::settled(&[0, unset]);
+    assert_eq!(cluster.log_offset(), Some(0));
+    let mut cluster = Cluster::settled(&[unset, unset, unset]);
+    assert_eq!(cluster.log_offset(), Some(unset), "an unset clock is the last resort");
+    cluster.own_offset = 0;
     cluster.record_reading(2, Some(4), None);
-    cluster.pass(SECOND);
-    assert_eq!(cluster.ahead(), Some(0));
+    cluster.advance(SECOND);
+    assert_eq!(cluster.log_offset(), Some(0));
 }
 
 /// A leader of release 0.1.0 had a wrong clock.
 #[test]
 fn log_time_far_ahead_in_log_continues_from_there() {
-    let mut cluster = Cluster::begun(&[0, 0, 0]);
-    cluster.keeper.observe(cluster.now, cluster.wall(TEN_YEARS));
-    assert_eq!(cluster.ahead(), Some(TEN_YEARS));
-    cluster.pass(100 * SECOND);
-    assert_eq!(cluster.ahead(), Some(TEN_YEARS - 10_000));
+    let mut cluster = Cluster::settled(&[0, 0, 0]);
+    cluster.timekeeper.observe(cluster.now, cluster.wall(TEN_YEARS));
+    assert_eq!(cluster.log_offset(), Some(TEN_YEARS));
+    cluster.advance(100 * SECOND);
+    assert_eq!(cluster.log_offset(), Some(TEN_YEARS - 10_000));
     // The time may also come from a snapshot, before the first correction.
     let mut cluster = Cluster::new(1, 0);
-    cluster.keeper.observe(cluster.now, cluster.wall(TEN_YEARS));
-    cluster.pass(SECOND);
-    cluster.pass(100 * SECOND);
-    assert_eq!(cluster.ahead(), Some(TEN_YEARS - 11_000));
+    cluster.timekeeper.observe(cluster.now, cluster.wall(TEN_YEARS));
+    cluster.advance(SECOND);
+    cluster.advance(100 * SECOND);
+    assert_eq!(cluster.log_offset(), Some(TEN_YEARS - 11_000));
 }
 
 #[test]
 fn suspended_member_adopts_log_time_of_majority() {
-    let mut cluster = Cluster::begun(&[0, 0, 0]);
+    let mut cluster = Cluster::settled(&[0, 0, 0]);
     [2, 3].into_iter().for_each(|node| cluster.record_reading(node, Some(HOUR), Some(HOUR)));
-    cluster.own = HOUR;
-    cluster.pass(SECOND);
-    assert_eq!(cluster.ahead(), Some(HOUR));
+    cluster.own_offset = HOUR;
+    cluster.advance(SECOND);
+    assert_eq!(cluster.log_offset(), Some(HOUR));
 }
 
 #[test]
 fn skews_with_three_clocks_identify_wrong_clock() {
     let skews = |clocks: &[i64]| {
-        let mut cluster = Cluster::begun(clocks);
+        let mut cluster = Cluster::settled(clocks);
         let wall = cluster.wall(clocks[0]);
-        cluster.keeper.skews(cluster.now, wall, &cluster.members, NodeId(2))
+        cluster.timekeeper.skews(cluster.now, wall, &cluster.members, NodeId(2))
     };
     assert_eq!(skews(&[HOUR, 5, 0]), Some((HOUR - 5, 0)));
     assert_eq!(skews(&[-HOUR, HOUR, 0]), Some((-HOUR, HOUR)));
     assert_eq!(skews(&[0, 0, HOUR]), Some((0, 0)));
-    assert_eq!(skews(&[HOUR, 0]), None, "whose is it?");
+    assert_eq!(skews(&[HOUR, 0]), None, "2 clocks cannot show which clock is wrong");
 }
 
 proptest::proptest! {
@@ -241,15 +252,15 @@ proptest::proptest! {
         begin in proptest::array::uniform3(-HOUR..HOUR),
         jumps in proptest::collection::vec((1_u64..4, -HOUR..HOUR, 1_u64..100_000), 1..50),
     ) {
-        let mut cluster = Cluster::begun(&begin);
+        let mut cluster = Cluster::settled(&begin);
         for (node, clock, wait) in jumps {
-            if node == 1 { cluster.own = clock } else { cluster.record_reading(node, Some(clock), None) }
-            let (before, began) = (cluster.keeper.time(cluster.now).unwrap(), cluster.now);
-            cluster.pass(Duration::from_millis(wait));
-            let (went, passed) = (cluster.keeper.time(cluster.now).unwrap().0 - before.0, wait);
+            if node == 1 { cluster.own_offset = clock } else { cluster.record_reading(node, Some(clock), None) }
+            let (before, began) = (cluster.timekeeper.time(cluster.now).unwrap(), cluster.now);
+            cluster.advance(Duration::from_millis(wait));
+            let (advanced, passed) = (cluster.timekeeper.time(cluster.now).unwrap().0 - before.0, wait);
             // The slack covers the correction interval and the rounding to milliseconds.
             let tenth = passed / 10 + 12;
-            assert!(went + tenth >= passed && went <= passed + tenth, "{went} of {passed} since {began:?}");
+            assert!(advanced + tenth >= passed && advanced <= passed + tenth, "{advanced} of {passed} since {began:?}");
         }
     }
 }

@@ -28,7 +28,7 @@ impl<O> Members<O> {
         effective: &Membership,
         cx: &mut Context,
     ) -> bool {
-        match self.admin.dedup.take(request, effective) {
+        match self.admin.dedup.register(request, effective) {
             RequestState::New => true,
             RequestState::InProgress => false,
             RequestState::Ended(outcome) => {
@@ -80,7 +80,7 @@ impl<O> Members<O> {
         cx: &mut Context,
     ) {
         let ProposalId { node, incarnation, sequence } = request;
-        self.admin.dedup.ended(request, outcome.clone(), effective);
+        self.admin.dedup.record_outcome(request, outcome.clone(), effective);
         cx.send(node, PeerMessage::AdminRequestEnded { incarnation, sequence, outcome });
     }
 }

@@ -143,14 +143,15 @@ impl QuorumCheck {
                 _ => undecided += 1,
             }
         }
-        let spare = voters.len().saturating_sub(quorum_size(engine, voters.len()));
-        if unreachable.len() + undecided + learners.len() <= spare {
+        // Number of new voters that may be unreachable without losing the quorum.
+        let failures_max = voters.len().saturating_sub(quorum_size(engine, voters.len()));
+        if unreachable.len() + undecided + learners.len() <= failures_max {
             return Verdict::Confirmed;
         }
-        if unreachable.len() > spare {
+        if unreachable.len() > failures_max {
             return Verdict::Failed(AdminOutcome::Refused(refusal(&unreachable, voters)));
         }
-        match learners.first().filter(|_| unreachable.len() + learners.len() > spare) {
+        match learners.first().filter(|_| unreachable.len() + learners.len() > failures_max) {
             Some(&learner) if waited >= timeout.saturating_mul(LEARNER_TIMEOUTS) => {
                 Verdict::Failed(AdminOutcome::Refused(Refusal::NotCaughtUp(learner).to_string()))
             }
@@ -169,12 +170,12 @@ fn quorum_size(engine: &impl Engine, voters: usize) -> usize {
 
 /// Returns the error message for a change whose new `voters` have no reachable majority.
 fn refusal(unreachable: &[NodeId], voters: &[NodeId]) -> String {
-    let named = names(unreachable);
-    let (node, does, it) =
+    let unreachable_ids = names(unreachable);
+    let (node, does, pronoun) =
         if unreachable.len() == 1 { ("node", "does", "it") } else { ("nodes", "do", "them") };
     format!(
-        "{node} {named} {does} not answer, and without {it} the voters that this leaves ({}) have no majority: nothing could \
-         be decided any more; start {node} {named} first, or remove {it} instead; an operator can force it",
+        "{node} {unreachable_ids} {does} not answer, and without {pronoun} the voters that this leaves ({}) have no majority: nothing could \
+         be decided any more; start {node} {unreachable_ids} first, or remove {pronoun} instead; an operator can force it",
         names(voters)
     )
 }

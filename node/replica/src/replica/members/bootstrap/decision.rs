@@ -7,8 +7,8 @@
 use consensus_api::mutation::mutated;
 use consensus_api::{Identity, Membership, NodeId};
 
-use crate::message::given_state::GivenState;
 use crate::message::hello::Hello;
+use crate::message::state_checksum::StateChecksum;
 use crate::origin::Origin;
 use crate::replica::members::bootstrap::Bootstrap;
 
@@ -27,14 +27,16 @@ impl<O: Clone> Bootstrap<O> {
     }
 
     /// Returns the initial members whose initial state differs from this node's state. `checksum` is the checksum of this node's state.
-    pub(super) fn with_other_state(&self, checksum: Option<GivenState>) -> Vec<NodeId> {
+    pub(super) fn with_other_state(&self, checksum: Option<StateChecksum>) -> Vec<NodeId> {
         if mutated("node/any-initial-state") {
             return Vec::new();
         }
         let state_in = |hello: Hello| hello.initial.or_else(|| hello.origin?.initial);
         let differs = |(member, hello): &(NodeId, Option<Hello>)| match hello.and_then(state_in) {
             Some(other) => !self.state.matches(&other),
-            None => checksum.zip(self.checksums.get(member)).is_some_and(|(own, other)| own != *other),
+            None => checksum
+                .zip(self.checksums.get(member))
+                .is_some_and(|(own_checksum, other)| own_checksum != *other),
         };
         let responses = self.responded.iter().map(|(member, response)| (*member, response.hello));
         responses.filter(differs).map(|(member, _)| member).collect()

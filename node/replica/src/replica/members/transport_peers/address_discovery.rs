@@ -60,12 +60,12 @@ impl AddressDiscovery {
     }
 
     /// Returns the connected peers.
-    pub(crate) fn reached(&self) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn connected_peers(&self) -> impl Iterator<Item = NodeId> {
         self.reachable.iter().copied()
     }
 
     /// Returns the address at which `node` is connected.
-    pub(crate) fn found(&self, node: NodeId) -> Option<&str> {
+    pub(crate) fn connected_address(&self, node: NodeId) -> Option<&str> {
         self.known.get(&node).filter(|_| self.reachable.contains(&node)).map(String::as_str)
     }
 

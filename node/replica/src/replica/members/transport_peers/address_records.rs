@@ -136,13 +136,13 @@ impl AddressRecords {
 
     /// Returns `true` once when a deferred leadership transfer can proceed.
     pub(crate) const fn resume_transfer(&mut self) -> bool {
-        let does = self.has_deferred_transfer && !self.is_writing;
-        self.has_deferred_transfer &= !does;
-        does
+        let resumes = self.has_deferred_transfer && !self.is_writing;
+        self.has_deferred_transfer &= !resumes;
+        resumes
     }
 
     /// Handles the outcome of the entry with addresses.
-    pub(crate) fn recorded(&mut self, outcome: &AdminOutcome, cx: &Context) {
+    pub(crate) fn handle_outcome(&mut self, outcome: &AdminOutcome, cx: &Context) {
         let timing = cx.config.timing();
         self.is_writing = false;
         if self.generation != Generation::ZERO {
@@ -173,7 +173,7 @@ impl<O> Members<O> {
         }
         let new = effective.members().filter_map(|node| Some((node, self.new_address(node, effective, cx)?)));
         let new: Vec<(NodeId, &str)> = new.collect();
-        let described = with_new_addresses(effective, &new)?;
+        let updated = with_new_addresses(effective, &new)?;
         let yields_to_admin = self.admin.is_busy();
         let records = &mut self.peers.records;
         if yields_to_admin {
@@ -181,7 +181,7 @@ impl<O> Members<O> {
             return None;
         }
         records.is_writing = true;
-        Some(described)
+        Some(updated)
     }
 
     /// Queries the members whose reports are missing. Returns whether to wait for the responses. The wait is short, because some members
@@ -189,53 +189,56 @@ impl<O> Members<O> {
     fn ask_for_addresses(&mut self, effective: &Membership, cx: &mut Context) -> bool {
         let (me, timeout) = (cx.identity.node, cx.config.election_timeout_max);
         let (discovery, versions, records) = (&self.peers.discovery, &self.versions, &mut self.peers.records);
-        let is_own_open = records.own.is_some()
+        let is_own_unconfirmed = records.own.is_some()
             && (effective.address(me) != records.own.as_deref() || effective.moves_from(me).is_some());
-        let is_open = |peer: &NodeId| {
+        let needs_query = |peer: &NodeId| {
             !versions.has_sent_version(*peer)
                 || !records.reports.contains_key(peer)
-                    && (is_own_open || effective.address(*peer) != discovery.found(*peer))
+                    && (is_own_unconfirmed || effective.address(*peer) != discovery.connected_address(*peer))
         };
-        let open: Vec<NodeId> =
-            discovery.reached().filter(|peer| effective.contains(*peer)).filter(is_open).collect();
-        if open.is_empty() {
+        let to_query: Vec<NodeId> = discovery
+            .connected_peers()
+            .filter(|peer| effective.contains(*peer))
+            .filter(needs_query)
+            .collect();
+        if to_query.is_empty() {
             return false;
         }
         let is_due = records.query_at <= cx.now;
         if is_due {
             records.wait = (records.wait * 2).clamp(timeout, timeout * 32);
             records.query_at = cx.now + records.wait;
-            for peer in &open {
+            for peer in &to_query {
                 if !versions.ask_for_members(*peer, cx) {
                     records.no_response_since.entry(*peer).or_insert(cx.now);
                 }
             }
         }
         records.deadline = records.query_at;
-        records.wait <= timeout && open.iter().any(|peer| effective.is_voter(*peer))
+        records.wait <= timeout && to_query.iter().any(|peer| effective.is_voter(*peer))
     }
 
     /// Returns the address to record for `node`, if the log needs an update.
     fn new_address(&self, node: NodeId, effective: &Membership, cx: &Context) -> Option<&str> {
         let (me, records) = (cx.identity.node, &self.peers.records);
-        let found = if node == me {
+        let actual = if node == me {
             let own = records.own.as_deref();
             own.filter(|_| records.reports.values().any(|report| report.reaches_us_at.as_deref() == own))
         } else {
-            self.peers.discovery.found(node)
+            self.peers.discovery.connected_address(node)
         };
-        let (found, former) = (found?, effective.moves_from(node));
-        if effective.address(node) == Some(found) {
-            return former.map(|_| found); // the announced move has happened
+        let (actual, former) = (actual?, effective.moves_from(node));
+        if effective.address(node) == Some(actual) {
+            return former.map(|_| actual); // the announced move has happened
         }
-        let is_self_reported = node == me || records.reports.get(&node)?.own.as_deref() == Some(found);
+        let is_self_reported = node == me || records.reports.get(&node)?.own.as_deref() == Some(actual);
         let is_announced =
             records.announced.get(&node).is_some_and(|to| effective.address(node) == Some(to.as_str()));
         let is_still_there =
-            is_announced || former.is_some_and(|former| former.is_empty() || former == found);
+            is_announced || former.is_some_and(|former| former.is_empty() || former == actual);
         let has_sent_version = |voter: &NodeId| *voter == me || self.versions.has_sent_version(*voter);
         (is_self_reported && !is_still_there && effective.voters().iter().all(has_sent_version))
-            .then_some(found)
+            .then_some(actual)
     }
 }
 
@@ -246,33 +249,34 @@ impl TransportPeers {
             return target;
         }
         let (records, timeout) = (&mut self.records, cx.config.election_timeout_max);
-        let is_old = |(peer, since): (&NodeId, &Time)| before.contains(*peer) && *since + timeout <= cx.now;
+        let runs_old_release =
+            |(peer, since): (&NodeId, &Time)| before.contains(*peer) && *since + timeout <= cx.now;
         // Members of release 0.1.0 would dial the new address in vain until the member has moved.
-        if records.no_response_since.iter().any(is_old) {
+        if records.no_response_since.iter().any(runs_old_release) {
             let new = target.members().filter(|node| target.address(*node) != before.address(*node));
             records.announced.extend(new.filter_map(|node| Some((node, target.address(node)?.to_owned()))));
             return target;
         }
-        let stay: Vec<NodeId> = target.members().filter(|node| before.contains(*node)).collect();
-        stay.into_iter().fold(target, |target, node| {
+        let remaining: Vec<NodeId> = target.members().filter(|node| before.contains(*node)).collect();
+        remaining.into_iter().fold(target, |target, node| {
             let Some(to) = target.address(node) else { return target };
             let former = match before.address(node) {
                 Some(address) if address == to => before.moves_from(node),
                 _ => Some(self.current_address(node, before, cx)).filter(|former| *former != to),
             };
-            let described = match former {
+            let updated = match former {
                 Some(former) => target.clone().with_move(node, to, former),
                 None => target.clone().with_address(node, to),
             };
-            described.unwrap_or(target)
+            updated.unwrap_or(target)
         })
     }
 
     /// Returns the current address of a member that is about to move, or an empty string if it is unknown.
     fn current_address<'a>(&'a self, node: NodeId, logged: &'a Membership, cx: &Context) -> &'a str {
         let own = self.records.own.as_deref().filter(|_| node == cx.identity.node);
-        let found = own.or_else(|| self.discovery.found(node));
-        found.or_else(|| logged.moves_from(node)).or_else(|| logged.address(node)).unwrap_or_default()
+        let actual = own.or_else(|| self.discovery.connected_address(node));
+        actual.or_else(|| logged.moves_from(node)).or_else(|| logged.address(node)).unwrap_or_default()
     }
 }
 
@@ -280,14 +284,14 @@ impl TransportPeers {
 fn with_new_addresses(members: &Membership, new: &[(NodeId, &str)]) -> Option<Membership> {
     let set =
         |to: &Membership, (node, address): &(NodeId, &str)| to.clone().with_address(*node, address).ok();
-    let all = new.iter().try_fold(members.clone(), |described, one| set(&described, one));
+    let all = new.iter().try_fold(members.clone(), |updated, address_change| set(&updated, address_change));
     // Try all addresses at once first, because members may have swapped addresses.
     let all = all.filter(|all| check_addresses(all, members).is_ok());
-    let each = || {
-        new.iter().fold(members.clone(), |described, one| {
-            let next = set(&described, one).filter(|next| check_addresses(next, &described).is_ok());
-            next.unwrap_or(described)
+    let one_by_one = || {
+        new.iter().fold(members.clone(), |updated, address_change| {
+            let next = set(&updated, address_change).filter(|next| check_addresses(next, &updated).is_ok());
+            next.unwrap_or(updated)
         })
     };
-    Some(all.unwrap_or_else(each)).filter(|described| described != members)
+    Some(all.unwrap_or_else(one_by_one)).filter(|updated| updated != members)
 }

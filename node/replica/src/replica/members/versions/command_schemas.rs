@@ -92,12 +92,12 @@ impl CommandSchemas {
     }
 
     fn update_mixed(&mut self, now: Time) {
-        let is_mixed = self.peers.values().any(|peer| self.reads(peer) != Some(Reads::All));
+        let is_mixed = self.peers.values().any(|peer| self.decodable_by(peer) != Some(Reads::All));
         self.mixed_since = is_mixed.then(|| self.mixed_since.unwrap_or(now));
     }
 
     /// Returns how much of this node's commands `peer` can decode, if that is known.
-    fn reads(&self, peer: &Peer) -> Option<Reads> {
+    fn decodable_by(&self, peer: &Peer) -> Option<Reads> {
         if peer.digest == self.own_digest {
             return Some(Reads::All);
         }
@@ -133,28 +133,30 @@ impl CommandSchemas {
 
     /// Returns the number of voters that can decode this node's commands, including this node, and the voters that cannot.
     fn split_voters(&self, me: NodeId, voters: &[NodeId]) -> (usize, Vec<NodeId>) {
-        let known = voters.iter().filter_map(|voter| Some((*voter, self.reads(self.peers.get(voter)?)?)));
-        let (others, alike): (Vec<_>, Vec<_>) = known.partition(|(_, reads)| *reads == Reads::Nothing);
+        let known =
+            voters.iter().filter_map(|voter| Some((*voter, self.decodable_by(self.peers.get(voter)?)?)));
+        let (others, compatible): (Vec<_>, Vec<_>) = known.partition(|(_, reads)| *reads == Reads::Nothing);
         let others = others.into_iter().map(|(node, _)| node).collect();
-        (alike.len() + usize::from(voters.contains(&me)), others)
+        (compatible.len() + usize::from(voters.contains(&me)), others)
     }
 
     /// Returns whether a reachable member's full schema is outstanding.
     fn is_awaited(&self) -> bool {
-        self.peers.values().any(|peer| !peer.is_unreachable && self.reads(peer).is_none())
+        self.peers.values().any(|peer| !peer.is_unreachable && self.decodable_by(peer).is_none())
     }
 
     /// Decides whether this node may propose commands. Once `has_waited` is set, only the voters with a known schema count.
     fn verdict(&self, me: NodeId, voters: &[NodeId], has_waited: bool) -> Verdict {
-        let (alike, others) = self.split_voters(me, voters);
-        let unknown = voters.len() - alike - others.len();
+        let (compatible, others) = self.split_voters(me, voters);
+        let unknown = voters.len() - compatible - others.len();
+        // The larger side continues. Voters with an unknown schema may belong to either side, so wait if they could decide.
         match others.len() {
             _ if self.is_awaited() && !has_waited => Verdict::Undecided,
             0 => Verdict::Accepted,
-            others if others >= alike + unknown => Verdict::Refused,
-            others if others + unknown < alike => Verdict::Accepted,
+            others if others >= compatible + unknown => Verdict::Refused,
+            others if others + unknown < compatible => Verdict::Accepted,
             _ if !has_waited => Verdict::Undecided,
-            others if others >= alike => Verdict::Refused,
+            others if others >= compatible => Verdict::Refused,
             _ => Verdict::Accepted,
         }
     }
@@ -189,7 +191,7 @@ impl CommandSchemas {
                 let reason = format!(
                     "this node's program has commands of another form than {}, which could not read them; start the same program \
                      here, or one whose commands they can read",
-                    named(&others)
+                    format_nodes(&others)
                 );
                 if self.last_warning.as_ref() != Some(&reason) {
                     self.last_warning = Some(reason.clone());
@@ -218,19 +220,19 @@ impl CommandSchemas {
     ) -> bool {
         let Some(peer) = self.peers.get(&from) else { return false };
         let mut commands = client_commands(entry.kind, entry.commands());
-        match self.reads(peer) {
+        match self.decodable_by(peer) {
             Some(Reads::All) if peer.digest == self.own_digest => false,
             Some(Reads::All | Reads::KnownVariants) => commands.any(|command| !self.own.knows(&command)),
             Some(Reads::Nothing) => {
-                let (alike, others) = self.split_voters(me, members.voters());
-                alike >= others.len() && commands.next().is_some()
+                let (compatible, others) = self.split_voters(me, members.voters());
+                compatible >= others.len() && commands.next().is_some()
             }
             None => commands.next().is_some(),
         }
     }
 }
 
-fn named(nodes: &[NodeId]) -> String {
+fn format_nodes(nodes: &[NodeId]) -> String {
     let names: Vec<_> = nodes.iter().map(|node| format!("node {node}")).collect();
     names.join(" and ")
 }
@@ -239,7 +241,7 @@ fn named(nodes: &[NodeId]) -> String {
 mod tests {
     use super::*;
 
-    fn of<T: serde::de::DeserializeOwned>() -> CommandSchemas {
+    fn schemas_of<T: serde::de::DeserializeOwned>() -> CommandSchemas {
         let own = PayloadSchema::of::<T>();
         CommandSchemas { own_digest: own.digest(), own: own.into(), ..CommandSchemas::default() }
     }
@@ -247,7 +249,7 @@ mod tests {
     /// Returns the verdicts of member 1, before and after the wait. Its commands are numbers. `None` in `others` is a member without a
     /// report.
     fn verdict_among(others: &[Option<CommandSchemas>]) -> [Verdict; 2] {
-        let mut schemas = of::<u64>();
+        let mut schemas = schemas_of::<u64>();
         for (node, other) in (2..).map(NodeId).zip(others) {
             let Some(other) = other else { continue };
             if schemas.record_digest(Time::ZERO, node, other.own_digest) {
@@ -260,24 +262,31 @@ mod tests {
 
     #[test]
     fn verdict_mixed_schemas_accepts_larger_side() {
-        let (alike, other) = (|| Some(of::<u64>()), || Some(of::<String>()));
+        let (compatible, other) = (|| Some(schemas_of::<u64>()), || Some(schemas_of::<String>()));
         let unknown = || Some(CommandSchemas::default());
         assert_eq!(verdict_among(&[None, None, None, None]), [Verdict::Accepted, Verdict::Accepted]);
-        assert_eq!(verdict_among(&[unknown(), None, alike(), None]), [Verdict::Accepted, Verdict::Accepted]);
+        assert_eq!(
+            verdict_among(&[unknown(), None, compatible(), None]),
+            [Verdict::Accepted, Verdict::Accepted]
+        );
         assert_eq!(verdict_among(&[other(), other()]), [Verdict::Refused, Verdict::Refused]);
-        assert_eq!(verdict_among(&[alike(), other()]), [Verdict::Accepted, Verdict::Accepted]);
+        assert_eq!(verdict_among(&[compatible(), other()]), [Verdict::Accepted, Verdict::Accepted]);
         assert_eq!(verdict_among(&[other()]), [Verdict::Refused, Verdict::Refused]);
         // The last member may belong to either side.
         assert_eq!(verdict_among(&[other(), None]), [Verdict::Undecided, Verdict::Refused]);
-        assert_eq!(verdict_among(&[alike(), other(), None, None]), [Verdict::Undecided, Verdict::Accepted]);
+        assert_eq!(
+            verdict_among(&[compatible(), other(), None, None]),
+            [Verdict::Undecided, Verdict::Accepted]
+        );
     }
 
     #[test]
     fn verdict_differing_digest_waits_for_full_schema() {
-        let (mut schemas, peer, voters) = (of::<u64>(), NodeId(2), [1, 2, 3].map(NodeId));
+        let (mut schemas, peer, voters) = (schemas_of::<u64>(), NodeId(2), [1, 2, 3].map(NodeId));
         let digest = PayloadSchema::of::<String>().digest();
         assert!(
-            !schemas.record_digest(Time::ZERO, peer, of::<u64>().own_digest) && schemas.mixed_since.is_none()
+            !schemas.record_digest(Time::ZERO, peer, schemas_of::<u64>().own_digest)
+                && schemas.mixed_since.is_none()
         );
         assert!(schemas.record_digest(Time(5), peer, digest));
         let verdict = |schemas: &CommandSchemas| {
@@ -294,7 +303,8 @@ mod tests {
         // The peer is restarted with the matching program.
         schemas.peer_unreachable(peer);
         assert!(
-            !schemas.record_digest(Time(8), peer, of::<u64>().own_digest) && schemas.mixed_since.is_none()
+            !schemas.record_digest(Time(8), peer, schemas_of::<u64>().own_digest)
+                && schemas.mixed_since.is_none()
         );
         assert_eq!(verdict(&schemas), [Verdict::Accepted; 2]);
     }

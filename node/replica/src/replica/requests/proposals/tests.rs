@@ -24,13 +24,13 @@ fn batch_of_earlier_generation_blocks_until_resolved() {
     let [earlier, later] = [1, 2].map(|round| Generation::new(round, NodeId(1)));
     let mut proposals = proposals();
     let entries = ["first", "second"].map(|ticket| propose(&mut proposals, ticket, later));
-    assert!(!proposals.waits_for_earlier(later));
-    proposals.accepted(entries[1].sequence, earlier);
-    assert!(proposals.waits_for_earlier(later));
+    assert!(!proposals.has_earlier_in_flight(later));
+    proposals.mark_accepted(entries[1].sequence, earlier);
+    assert!(proposals.has_earlier_in_flight(later));
     proposals.take(entries[0]);
-    assert!(proposals.waits_for_earlier(later));
+    assert!(proposals.has_earlier_in_flight(later));
     proposals.take(entries[1]);
-    assert!(!proposals.waits_for_earlier(later));
+    assert!(!proposals.has_earlier_in_flight(later));
 }
 
 #[test]
@@ -38,7 +38,7 @@ fn retry_overtaken_by_later_batch_fails() {
     let mut proposals = proposals();
     let [first, second] = ["first", "second"].map(|ticket| propose(&mut proposals, ticket, Generation::ZERO));
     // The leader rejected the first entry, and accepted the second entry.
-    proposals.not_taken(first.sequence);
+    proposals.retry_rejected(first.sequence);
     assert!(proposals.take(second).eq([Some("second")]));
     assert!(proposals.may_propose());
     assert!(proposals.next_entry(LogTime::ZERO, Generation::ZERO).is_none());
@@ -50,9 +50,9 @@ fn retry_waits_for_later_batches_but_not_earlier() {
     let mut proposals = proposals();
     let sequences =
         ["lost", "second", "third"].map(|ticket| propose(&mut proposals, ticket, Generation::ZERO).sequence);
-    proposals.not_taken(sequences[1]);
-    assert!(!proposals.may_propose(), "the third is in flight");
-    proposals.not_taken(sequences[2]);
+    proposals.retry_rejected(sequences[1]);
+    assert!(!proposals.may_propose(), "the third batch is in flight");
+    proposals.retry_rejected(sequences[2]);
     for ticket in ["second", "third"] {
         assert!(proposals.may_propose(), "only the lost batch is in flight");
         let entry = proposals.next_entry(LogTime::ZERO, Generation::ZERO).unwrap();
@@ -65,7 +65,7 @@ const fn at(millis: u64) -> Time {
     Time(millis * 1_000_000)
 }
 
-fn waited_together() -> Proposals<&'static str> {
+fn three_queued_commands() -> Proposals<&'static str> {
     let mut proposals = proposals();
     for (asked, ticket) in [(0, "first"), (600, "second"), (600, "third")] {
         proposals.push(at(asked), QueuedCommand::Command(Bytes::from_static(ticket.as_bytes())), ticket);
@@ -75,7 +75,7 @@ fn waited_together() -> Proposals<&'static str> {
 
 #[test]
 fn batched_commands_time_out_individually() {
-    let mut proposals = waited_together();
+    let mut proposals = three_queued_commands();
     let entry = proposals.next_entry(LogTime::ZERO, Generation::ZERO).unwrap();
     assert_eq!(entry.count, 3);
     proposals.expire(at(1_000));
@@ -91,10 +91,10 @@ fn batched_commands_time_out_individually() {
 
 #[test]
 fn retry_omits_timed_out_commands() {
-    let mut proposals = waited_together();
+    let mut proposals = three_queued_commands();
     let refused = proposals.next_entry(LogTime::ZERO, Generation::ZERO).unwrap();
     proposals.expire(at(1_000));
-    proposals.not_taken(refused.proposal.sequence);
+    proposals.retry_rejected(refused.proposal.sequence);
     let entry = proposals.next_entry(LogTime::ZERO, Generation::ZERO).unwrap();
     let commands: Vec<_> = entry.commands().map(Result::unwrap).collect();
     assert_eq!(commands, ["second", "third"]);
@@ -104,16 +104,16 @@ fn retry_omits_timed_out_commands() {
 
 #[test]
 fn refuse_where_in_retry_fails_only_selected_commands() {
-    let mut proposals = waited_together();
+    let mut proposals = three_queued_commands();
     let again = proposals.next_entry(LogTime::ZERO, Generation::ZERO).unwrap().proposal;
-    proposals.not_taken(again.sequence);
+    proposals.retry_rejected(again.sequence);
     let error = Error::Refused { reason: "x".to_owned() };
     proposals.refuse_where(|command| command == b"second", &error);
     assert_eq!(std::mem::take(&mut proposals.failed), [("second", error.clone())]);
     proposals.expire(at(1_000));
     assert!(
         matches!(proposals.failed[..], [("first", Error::NoLeader { .. })]),
-        "in its own time: {:?}",
+        "a command keeps its own deadline: {:?}",
         proposals.failed
     );
     let entry = proposals.next_entry(LogTime::ZERO, Generation::ZERO).unwrap();

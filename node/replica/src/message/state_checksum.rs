@@ -1,4 +1,4 @@
-//! [`GivenState`]: the checksum of an initial state that members of version 0.1.1 compare.
+//! [`StateChecksum`]: the checksum of an initial state that members of version 0.1.1 compare.
 //!
 //! The checksum counts how often each byte value occurs, so it misses differences in order. It is used only in a bootstrap with such
 //! members.
@@ -9,14 +9,14 @@ use consensus_api::Snapshot;
 
 /// The checksum of a snapshot. All blank states have the default value.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) struct GivenState {
+pub(crate) struct StateChecksum {
     /// The length of the snapshot.
     pub(crate) bytes: u64,
     /// The sum of [`BYTE_WEIGHTS`] over all bytes of the snapshot.
     pub(crate) sum: u64,
 }
 
-impl GivenState {
+impl StateChecksum {
     /// Computes the checksum of `snapshot`.
     pub(crate) fn of(snapshot: impl Snapshot) -> io::Result<Self> {
         let mut checksum = Checksum { state: Self::default(), is_blank: true };
@@ -30,9 +30,9 @@ impl GivenState {
     }
 }
 
-/// A writer that computes a [`GivenState`].
+/// A writer that computes a [`StateChecksum`].
 struct Checksum {
-    state: GivenState,
+    state: StateChecksum,
     is_blank: bool,
 }
 
