@@ -51,7 +51,7 @@ impl TransferRequest {
                 "no other voter that could lead has answered lately; ask again in a moment",
             )),
             Some(transfer_target) if is_voter(transfer_target) => Ok(transfer_target),
-            Some(_) => Err(Refusal::Invalid("only a voter can lead, and that node is none")),
+            Some(_) => Err(Refusal::Invalid("only a voter can lead, and that node is not a voter")),
         }
     }
 

@@ -17,6 +17,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     pub(super) fn takes_requests(&mut self, cx: &mut Context<'_>) -> bool {
         let waits = self.batcher.should_wait(|| self.inputs.requests_queued(), || self.clock.now());
         if waits {
+            self.metrics.batch_delayed();
             // `yield_now` schedules the next poll after the runtime has polled its sockets.
             let _pending = pin!(yield_now()).poll(cx);
         }

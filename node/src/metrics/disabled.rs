@@ -29,6 +29,8 @@ impl Metrics {
 
     pub(crate) const fn dropped(&self) {}
 
+    pub(crate) const fn batch_delayed(&self) {}
+
     pub(crate) const fn received(&self, _bytes: usize) {}
 
     pub(crate) const fn snapshot_taken(&self) {}

@@ -26,6 +26,7 @@ pub(crate) struct Metrics {
     frames_sent: [Counter; 3],
     bytes_sent: [Counter; 3],
     frames_dropped: Counter,
+    batch_delays: Counter,
     frames_received: Counter,
     bytes_received: Counter,
     snapshots_taken: Counter,
@@ -52,7 +53,7 @@ pub(crate) struct Metrics {
 const TOUCH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The name, the unit and the description of each counter.
-const COUNTERS: [(&str, Unit, &str); 14] = [
+const COUNTERS: [(&str, Unit, &str); 15] = [
     ("quorate_proposals_total", Unit::Count, "Commands proposed on this node."),
     ("quorate_proposal_bytes_total", Unit::Bytes, "Bytes of commands proposed on this node."),
     ("quorate_reads_total", Unit::Count, "Linearizable reads requested on this node."),
@@ -60,6 +61,7 @@ const COUNTERS: [(&str, Unit, &str); 14] = [
     ("quorate_writes_total", Unit::Count, "Batches submitted to the log."),
     ("quorate_frames_sent_total", Unit::Count, "Frames that the transport took."),
     ("quorate_bytes_sent_total", Unit::Bytes, "Bytes of frames that the transport took."),
+    ("quorate_batch_delays_total", Unit::Count, "Times that the node delayed proposals to batch them."),
     ("quorate_frames_dropped_total", Unit::Count, "Frames that the transport did not take."),
     ("quorate_frames_received_total", Unit::Count, "Frames received."),
     ("quorate_bytes_received_total", Unit::Bytes, "Bytes of frames received."),
@@ -125,6 +127,7 @@ impl Metrics {
             write_seconds: histogram!(WRITE_SECONDS, labels.clone()),
             frames_sent: by_lane("quorate_frames_sent_total"),
             bytes_sent: by_lane("quorate_bytes_sent_total"),
+            batch_delays: new_counter("quorate_batch_delays_total"),
             frames_dropped: new_counter("quorate_frames_dropped_total"),
             frames_received: new_counter("quorate_frames_received_total"),
             bytes_received: new_counter("quorate_bytes_received_total"),
@@ -160,6 +163,7 @@ impl Metrics {
             &self.unknown,
             &self.writes,
             &self.frames_dropped,
+            &self.batch_delays,
             &self.frames_received,
             &self.bytes_received,
             &self.snapshots_taken,
@@ -213,6 +217,11 @@ impl Metrics {
     /// Counts a frame that the transport rejected.
     pub(crate) fn dropped(&self) {
         self.frames_dropped.increment(1);
+    }
+
+    /// Counts a poll in which the batcher left proposals in their channel.
+    pub(crate) fn batch_delayed(&self) {
+        self.batch_delays.increment(1);
     }
 
     pub(crate) fn received(&self, bytes: usize) {

@@ -17,7 +17,7 @@ pub(super) struct Agreement {
 impl Agreement {
     pub(super) fn applied(&mut self, node: NodeId, index: Index, fingerprint: Fingerprint) -> Checked {
         let (first, known) = *self.entries.entry(index).or_insert((node, fingerprint));
-        require(known == fingerprint, "what is committed never changes", || {
+        require(known == fingerprint, "committed entries never change", || {
             format!("entry {index} is {known:x?} on node {first} and {fingerprint:x?} on node {node}")
         })
     }

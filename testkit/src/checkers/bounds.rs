@@ -20,7 +20,7 @@ pub(super) fn stepped<E: Engine>(member: &Member<E>) -> Checked {
     let in_flight = if is_catching_up { config.inflight_bytes_max } else { 0 };
     let cached_max = 2 * config.cache_bytes_max + IN_MEMORY_ONLY_BYTES_MAX + in_flight;
     let (id, cached, warnings) = (member.id, replica.cached_bytes(), replica.notes().len());
-    require(cached <= cached_max, "memory keeps to its budget", || {
+    require(cached <= cached_max, "memory stays within its budget", || {
         format!("node {id}: {cached} bytes of entries in memory, at most {cached_max}")
     })?;
     let queued = running.apply_bytes();

@@ -16,9 +16,11 @@ pub(super) fn stepped<E: Engine>(members: &[Member<E>], now: Time) -> Result<u64
     let mut checks = 0;
     for member in superseded {
         checks += 1;
-        require(!serves_locally(member, now), "nobody answers out of a lease once another leads", || {
-            format!("node {} serves a lease read although there is a newer leader: {newest:?}", member.id)
-        })?;
+        require(
+            !serves_locally(member, now),
+            "no lease read is served after a new leader is elected",
+            || format!("node {} serves a lease read although there is a newer leader: {newest:?}", member.id),
+        )?;
     }
     Ok(checks)
 }

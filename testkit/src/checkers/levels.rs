@@ -30,7 +30,7 @@ pub(super) fn ended(history: &History, ledger: &Ledger) -> Checked {
         let (seen_min, property) = match level {
             ReadLevel::AtLeast(_) => (floor, "a read at level `AtLeast` sees the requested write"),
             ReadLevel::Stale { max_lag } => {
-                (acknowledged.seen_min(operation, max_lag), "a read is no staler than it may be")
+                (acknowledged.seen_min(operation, max_lag), "a stale read keeps its staleness bound")
             }
             _ => continue,
         };

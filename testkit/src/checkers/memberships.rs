@@ -76,7 +76,7 @@ impl Memberships {
         let (index, next) = (entry.index, self.as_of(entry.index));
         let what =
             format!("entry {index} makes {next:?} of {before:?}: {disjoint:?} decide without the others");
-        violated("quorums of successive memberships meet", what)
+        violated("quorums of successive memberships intersect", what)
     }
 
     /// Checks that a restored snapshot contains the membership as of its last entry.

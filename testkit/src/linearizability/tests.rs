@@ -101,11 +101,7 @@ fn small_histories_match_brute_force() {
                 match random.below(5) {
                     0 | 1 => Call::write(from, Some(upto), value),
                     2 => Call::write(from, None, value),
-                    _ => Call::read(
-                        from,
-                        upto,
-                        random.one_in(4).then_some(0).or_else(|| Some(random.below(count))),
-                    ),
+                    _ => Call::read(from, upto, (!random.one_in(4)).then(|| random.below(count))),
                 }
             })
             .collect();

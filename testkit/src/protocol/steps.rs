@@ -150,7 +150,7 @@ impl<E: Engine> Cluster<E> {
         for (index, entry) in entries.range(before.next()..).take_while(|(index, _)| **index <= commit) {
             let known = self.committed.entry(*index).or_insert_with(|| entry.clone());
             let same = if E::CAPABILITIES.holes { value(known) == value(entry) } else { known == entry };
-            assert!(same, "what is committed never changes: {known:?}, and {entry:?} on node {id}");
+            assert!(same, "committed entries never change: {known:?}, and {entry:?} on node {id}");
         }
     }
 
