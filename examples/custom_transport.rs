@@ -40,7 +40,7 @@ impl Transport for UnixSockets {
             loop {
                 match listener.accept().await {
                     Ok((socket, _)) => {
-                        drop(tokio::spawn(receive(socket, cluster_tag.clone(), sender.clone())))
+                        drop(tokio::spawn(receive(socket, cluster_tag.clone(), sender.clone())));
                     }
                     Err(_) => tokio::time::sleep(Duration::from_millis(100)).await, // such as too many open files
                 }
