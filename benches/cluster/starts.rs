@@ -33,7 +33,7 @@ async fn start_all(dir: &Path, addresses: &[Address]) -> Result<(Vec<Node<Sink>>
     Ok((started.into_iter().map(|(node, _)| node).collect(), last))
 }
 
-/// Prints the startup times of a single-node cluster, of 1 follower, and of all 3 nodes, over TCP with a small file log.
+/// Prints the startup times of a single-node cluster, of a single follower, and of all 3 nodes, over TCP with a small file log.
 pub(crate) async fn starts(rounds: usize) -> Result<(), Failure> {
     let mut times: [Vec<f64>; 5] = Default::default();
     for _ in 0..rounds {

@@ -167,7 +167,7 @@ impl Hosts {
 
     /// Prints the resource usage of the first host while it is idle.
     ///
-    /// `empty` is the host's memory with only 1 group. `resident_at_half` is its resident bytes with half of the groups, which includes
+    /// `empty` is the host's memory with only a single group. `resident_at_half` is its resident bytes with half of the groups, which includes
     /// the memory that the allocator retains after a start of [`START_BATCH`] groups.
     #[allow(clippy::cast_precision_loss)] // an approximate value suffices
     fn print_idle(
@@ -185,12 +185,12 @@ impl Hosts {
             100.0 * cpu_time(id)?.saturating_sub(before).as_secs_f64() / began.elapsed().as_secs_f64();
         let kib_per_group = |bytes: f64| bytes / f64::from(self.groups) / 1024.0;
         let resident = kib_per_group(self.resident()?.saturating_sub(empty.resident_bytes) as f64);
-        let further = 2.0 * kib_per_group(self.resident()?.saturating_sub(resident_at_half) as f64);
+        let marginal = 2.0 * kib_per_group(self.resident()?.saturating_sub(resident_at_half) as f64);
         let heap = kib_per_group(ask(&mut self.processes[0], "heap", 0)? - empty.heap_bytes);
         let [threads, files] =
             ["task", "fd"].map(|what| fs::read_dir(format!("/proc/{id}/{what}")).map_or(0, Iterator::count));
         println!(
-            "| {} {state} | {share:.2} | {heap:.1} | {resident:.1} | {further:.1} | {threads} | {files} |",
+            "| {} {state} | {share:.2} | {heap:.1} | {resident:.1} | {marginal:.1} | {threads} | {files} |",
             self.groups
         );
         Ok(())

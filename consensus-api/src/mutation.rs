@@ -1,7 +1,7 @@
 //! Seeded bugs for mutation testing: places where production code can be made faulty on purpose, to prove that the tests notice.
 //!
 //! Each place is a line of its own, such as `if mutated("raft/ack-before-sync")`, which readers can skip. Without the feature `mutations`,
-//! which no crate enables by default, [`mutated`] is the constant `false` and the place compiles to nothing. With the feature, 1 bug at a
+//! which no crate enables by default, [`mutated`] is the constant `false` and the place compiles to nothing. With the feature, one bug at a
 //! time is enabled at run time: for a thread by `mutate`, or for the process by the environment variable `QUORATE_MUTATION`.
 //! `docs/dev/seeded-bugs.md` lists all bugs, and the tests that catch each.
 

@@ -51,23 +51,32 @@ pub(crate) fn recording_of<R: BufRead>(logs: impl IntoIterator<Item = R>) -> io:
     Ok((recording, skipped))
 }
 
+/// The most recent loss of the connection to a node, as logged by a peer.
+struct Disconnect {
+    at: u64,
+    has_reconnected: bool,
+}
+
 /// Adds a stop event for each node that starts again without having logged a stop, as after SIGKILL. The event has the time at which a peer
 /// lost its connection to the node.
 fn add_missing_stops(events: &mut Vec<Event>) {
-    let (mut last_kind, mut lost, mut stops) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+    let (mut last_kind, mut stops) = (BTreeMap::new(), Vec::new());
+    let mut disconnects = BTreeMap::<u64, Disconnect>::new();
     for event in &*events {
         if let (Kind::Link, Some(peer)) = (event.kind, event.peer) {
             // After a restart, a peer may reconnect before the node logs its start. So a lost connection is remembered until the next loss.
-            match lost.get_mut(&peer) {
-                Some((_, came_back)) if !event.text.starts_with(UNREACHABLE) => *came_back = true,
-                Some((_, false)) => {}
-                _ if event.text.starts_with(UNREACHABLE) => drop(lost.insert(peer, (event.at, false))),
-                _ => {}
+            if event.text.starts_with(UNREACHABLE) {
+                if disconnects.get(&peer).is_none_or(|disconnect| disconnect.has_reconnected) {
+                    disconnects.insert(peer, Disconnect { at: event.at, has_reconnected: false });
+                }
+            } else if let Some(disconnect) = disconnects.get_mut(&peer) {
+                disconnect.has_reconnected = true;
             }
         }
         // Plain messages can precede a node's start event, because the node opens its log first.
         let Some(node) = event.node.filter(|_| event.kind != Kind::Note) else { continue };
-        let at = lost.remove(&node).map(|(at, _)| at).filter(|_| event.kind == Kind::Start);
+        let at =
+            disconnects.remove(&node).map(|disconnect| disconnect.at).filter(|_| event.kind == Kind::Start);
         if let Some(at) = at.filter(|_| last_kind.get(&node).is_some_and(|kind| *kind != Kind::Stop)) {
             let what = "stopped without a log line: its peers lost the connection at this time";
             stops.push(Event::new(at, Kind::Stop).on(NodeId(node)).saying(what));
@@ -99,6 +108,7 @@ fn event(line: &[u8]) -> Option<Event> {
     event.peer = number(fields.get("peer"));
     event.term = fields.get("generation").and_then(Value::as_str).map(str::to_owned);
     event.role = role;
+    // For a log line, `last` holds the commit index.
     event.last = number(fields.get("commit"));
     Some(event)
 }
@@ -115,7 +125,7 @@ fn number(value: Option<&Value>) -> Option<u64> {
     value.as_u64().or_else(|| value.as_str()?.parse().ok())
 }
 
-/// Returns the text of an event: the level if it is WARN or ERROR, the message, and the fields that [`Event`] has no member for.
+/// Returns the text of an event: the level if it is WARN or ERROR, the message, and the remaining fields, including `peer`.
 fn event_text(line: &Value, fields: &Map<String, Value>, message: &str) -> String {
     let level = line["level"].as_str().filter(|level| ["WARN", "ERROR"].contains(level));
     let mut text = level.map_or(String::new(), |level| format!("{level}: "));
@@ -123,7 +133,8 @@ fn event_text(line: &Value, fields: &Map<String, Value>, message: &str) -> Strin
         text.push_str("starts; ");
     }
     text.push_str(message);
-    let known = [
+    // These fields are stored elsewhere in the event, or are metadata of `tracing`.
+    let omitted = [
         "message",
         "node",
         "generation",
@@ -136,7 +147,7 @@ fn event_text(line: &Value, fields: &Map<String, Value>, message: &str) -> Strin
         "span",
         "spans",
     ];
-    for (name, value) in fields.iter().filter(|(name, _)| !known.contains(&name.as_str())) {
+    for (name, value) in fields.iter().filter(|(name, _)| !omitted.contains(&name.as_str())) {
         let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         let _ = write!(text, ", {name}: {value}");
     }

@@ -89,7 +89,7 @@ struct MailboxState {
     waker: Option<Waker>,
 }
 
-/// The queued frames of 1 lane, with their senders.
+/// The queued frames of a lane, with their senders.
 #[derive(Debug, Default)]
 struct LaneQueue {
     frames: VecDeque<(NodeId, Frame)>,

@@ -63,7 +63,7 @@ pub enum NotLinearizable {
         /// The value that was read.
         value: Option<u64>,
     },
-    /// 2 writes have the same value. The checker does not support such histories.
+    /// Two writes have the same value. The checker does not support such histories.
     WrittenTwice {
         /// The value of both writes.
         value: u64,

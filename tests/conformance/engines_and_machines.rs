@@ -1,4 +1,4 @@
-//! The conformance suites for engines and state machines, on the built-in engines and on state machines that each violate 1 promise.
+//! The conformance suites for engines and state machines, on the built-in engines and on state machines that each violate a single promise.
 
 use std::cell::Cell;
 

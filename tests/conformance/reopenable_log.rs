@@ -61,7 +61,7 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    /// Counts 1 operation. Returns false once the power has failed.
+    /// Counts an operation. Returns false once the power has failed.
     fn count_operation(&mut self) -> bool {
         match &mut self.power {
             None => true,

@@ -93,7 +93,7 @@ fn last_commit_reaches_followers_before_next_heartbeat<E: Engine>() {
     }
 }
 
-/// Returns a cluster with 1 group, in which a write takes about 1 ms.
+/// Returns a cluster with a single group, in which a write takes about 1 ms.
 fn fast_cluster<E: Engine>(seed: u64) -> Cluster<E> {
     let mut plan = Plan::quiet(seed, 3, 1);
     plan.setup.disk_delay = Duration::from_micros(100)..=Duration::from_micros(100);

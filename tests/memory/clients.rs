@@ -41,7 +41,7 @@ const QUERIES: usize = 128;
 const NEVER: Duration = Duration::from_secs(3600);
 const HANDSHAKE: &[u8] = b"qrclnt01\x07weights";
 
-/// The number of executed queries. Only 1 test runs at a time.
+/// The number of executed queries. Only a single test runs at a time.
 static ANSWERED: AtomicUsize = AtomicUsize::new(0);
 /// The peak heap use, sampled at each query. A node executes many queries in a row, and no other task can sample meanwhile.
 static PEAK_ALLOCATED: AtomicUsize = AtomicUsize::new(0);

@@ -1,4 +1,4 @@
-//! Memory use of a cluster in which 1 member stays connected but stops processing frames.
+//! Memory use of a cluster in which a member stays connected but stops processing frames.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

@@ -41,7 +41,7 @@ impl Capture {
     /// Captures the events of this thread until the guard is dropped.
     fn of_this_thread() -> (Self, DefaultGuard) {
         let capture = Self::default();
-        // With only 1 subscriber, another test's thread could disable a callsite for all threads.
+        // With only a single subscriber, another test's thread could disable a callsite for all threads.
         std::mem::forget(tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new()));
         (capture.clone(), tracing::subscriber::set_default(tracing_subscriber::registry().with(capture)))
     }

@@ -26,13 +26,13 @@ async fn option_out_of_range_prevents_start() {
 
     use crate::members::refusal;
 
-    let moment = Duration::from_nanos(1);
+    let too_short = Duration::from_nanos(1);
     let of_raft = |config| refusal::<Raft>(NodeConfig::default(), config);
     let of_paxos = |config| refusal::<MultiPaxos>(NodeConfig::default(), config);
     let never = NodeConfig::default().change_deadline(Duration::ZERO);
     for (option, refused) in [
-        ("catch_up_timeout", of_raft(RaftConfig::default().catch_up_timeout(moment))),
-        ("catch_up_timeout", of_paxos(MultiPaxosConfig::default().catch_up_timeout(moment))),
+        ("catch_up_timeout", of_raft(RaftConfig::default().catch_up_timeout(too_short))),
+        ("catch_up_timeout", of_paxos(MultiPaxosConfig::default().catch_up_timeout(too_short))),
         ("window_entries_max", of_paxos(MultiPaxosConfig::default().window_entries_max(u64::MAX))),
         ("change_deadline", refusal::<Raft>(never.clone(), RaftConfig::default())),
         ("change_deadline", refusal::<MultiPaxos>(never, MultiPaxosConfig::default())),

@@ -145,7 +145,7 @@ const IDLE_OPERATIONS_PER_SECOND: u64 = 20;
 const FRAMES_PER_HEARTBEAT: u64 = 2 * MEMBERS * (MEMBERS - 1);
 /// The size limit of a frame without entries, including the transport's overhead.
 const FRAME_BYTES_MAX: u64 = 128;
-/// The number of seconds of which 1 must be idle. A loaded machine causes elections in the others.
+/// The number of seconds to observe, at least one of which must be idle. A loaded machine causes elections in the others.
 const IDLE_ATTEMPTS_MAX: usize = 30;
 
 /// Checks that disks and sockets are nearly idle without requests, while the client stays connected.

@@ -1,4 +1,4 @@
-//! Address discovery by a new node that knows only 1 member, and the recording of member addresses in the log.
+//! Address discovery by a new node that knows only a single member, and the recording of member addresses in the log.
 
 use std::time::Duration;
 
@@ -90,9 +90,9 @@ fn logged_addresses<E: Engine>(trio: &mut Trio<E>) -> (Vec<String>, Option<Index
         let entries = trio.disk(1).entries(Index(u64::MAX));
         entries.filter(|entry| entry.kind == EntryKind::Membership).map(|entry| entry.index).last()
     };
-    trio.pass(Duration::from_secs(10));
+    trio.advance(Duration::from_secs(10));
     let last = written(trio);
-    trio.pass(Duration::from_secs(40));
+    trio.advance(Duration::from_secs(40));
     assert_eq!(written(trio), last, "{}: an idle cluster writes no membership entry", E::NAME);
     let contents = |id: u64| {
         let members = trio.replica(id).engine().membership();
@@ -134,9 +134,9 @@ pub(crate) fn announced_address_change_is_not_reverted<E: Engine>() {
     for _ in 0..3 {
         assert_eq!(logged_addresses(&mut trio).0, ANNOUNCED, "{}", E::NAME);
         (1..=3).for_each(|id| trio.replica_mut(id).take_snapshot(1));
-        trio.pass(Duration::from_secs(1));
+        trio.advance(Duration::from_secs(1));
         restart_all(&mut trio);
-        trio.pass(Duration::from_secs(10));
+        trio.advance(Duration::from_secs(10));
         connect_at(&mut trio, FIRST);
     }
     let before = logged_addresses(&mut trio);
@@ -169,7 +169,7 @@ pub(crate) fn addresses_are_not_logged_while_a_version_is_unknown<E: Engine>() {
     );
 }
 
-/// A proxy or NAT shows 2 members under 1 address. Connections to one of these members would reach the other.
+/// A proxy or NAT shows 2 members under the same address. Connections to one of these members would reach the other.
 pub(crate) fn shared_address_is_logged_for_one_member_only<E: Engine>() {
     let mut trio = Trio::<E>::new(2400);
     connect_at(&mut trio, ["one:7000", "one:7000", "three:7000"]);

@@ -31,7 +31,7 @@ fn ask_and_lose<E: Engine>(to: u64, kind: u8) -> Pair<E> {
 
 pub(crate) fn lost_admin_request_is_retried<E: Engine>() {
     let mut pair = ask_and_lose::<E>(1, ADMIN_REQUEST);
-    pair.pass(RETRY_TIME);
+    pair.advance(RETRY_TIME);
     assert_eq!(pair.administered, [(1, Ok(()))]);
     assert!(pair.follower.engine().membership().contains(NodeId(4)));
 }
@@ -41,7 +41,7 @@ pub(crate) fn lost_admin_response_is_resent<E: Engine>() {
     let mut pair = ask_and_lose::<E>(2, ADMIN_RESPONSE);
     let last = pair.leader.standing().last;
     assert!(pair.leader.engine().membership().contains(NodeId(4)), "the change itself is made");
-    pair.pass(RETRY_TIME);
+    pair.advance(RETRY_TIME);
     assert_eq!(pair.administered, [(1, Ok(()))]);
     assert_eq!(pair.leader.standing().last, last, "nothing more went into the log");
 }
@@ -52,7 +52,7 @@ pub(crate) fn overtaken_admin_request_is_still_executed<E: Engine>() {
     pair.follower.administer(pair.now, add(5), 2);
     pair.run(8);
     assert_eq!(pair.administered, [(2, Ok(()))]);
-    pair.pass(RETRY_TIME);
+    pair.advance(RETRY_TIME);
     assert_eq!(pair.administered, [(2, Ok(())), (1, Ok(()))]);
     let membership = pair.follower.engine().membership();
     assert!(membership.contains(NodeId(4)) && membership.contains(NodeId(5)));
@@ -66,7 +66,7 @@ pub(crate) fn lost_admin_refusal_is_resent<E: Engine>() {
     assert_eq!(lost.len(), 1);
     pair.leader.administer(pair.now, add(4), 2);
     pair.run(8);
-    pair.pass(RETRY_TIME);
+    pair.advance(RETRY_TIME);
     let [(2, Ok(())), (1, Err(Error::Refused { reason }))] = &pair.administered[..] else {
         panic!("{:?}", pair.administered);
     };
@@ -78,7 +78,7 @@ pub(crate) fn admin_request_on_partitioned_member_times_out_early<E: Engine>() {
     let mut pair = ask_and_lose::<E>(2, ADMIN_RESPONSE);
     pair.apply_all();
     pair.is_partitioned = true;
-    pair.pass(Duration::from_secs(10));
+    pair.advance(Duration::from_secs(10));
     let [(1, Err(error @ Error::OutcomeUnknown { reason }))] = &pair.administered[..] else {
         panic!("{:?}", pair.administered);
     };
@@ -94,12 +94,12 @@ pub(crate) fn removal_of_voter_needed_for_quorum_is_refused<E: Engine>() {
         let failed_node = if is_leader_gone { leader } else { leader % 3 + 1 };
         let [remaining, other] = [failed_node % 3 + 1, (failed_node + 1) % 3 + 1];
         trio.connect(&[remaining, other]);
-        trio.pass(Duration::from_secs(if is_leader_gone { 0 } else { 2 }));
+        trio.advance(Duration::from_secs(if is_leader_gone { 0 } else { 2 }));
         while [0, failed_node].contains(&trio.leader_of(remaining)) {
-            trio.pass(STEP); // ask the new leader before it knows which members respond
+            trio.advance(STEP); // ask the new leader before it knows which members respond
         }
         trio.ask(remaining, remove(other));
-        trio.pass(Duration::from_secs(10));
+        trio.advance(Duration::from_secs(10));
         let Some(Err(Error::Refused { reason })) = trio.last_administered() else {
             panic!("{}: {:?}", E::NAME, trio.last_administered());
         };
@@ -111,9 +111,9 @@ pub(crate) fn removal_of_voter_needed_for_quorum_is_refused<E: Engine>() {
         trio.decide(remaining, 2);
         // A forced removal completes once the missing node is back, unless the leader has changed by then.
         trio.force(remaining, remove(other));
-        trio.pass(STEP);
+        trio.advance(STEP);
         trio.connect(&[1, 2, 3]);
-        trio.pass(Duration::from_secs(10));
+        trio.advance(Duration::from_secs(10));
         match trio.last_administered() {
             Some(Ok(())) => assert!(!trio.replica(remaining).engine().membership().contains(NodeId(other))),
             end => assert!(matches!(end, Some(Err(Error::OutcomeUnknown { .. }))), "{}: {end:?}", E::NAME),
@@ -137,11 +137,11 @@ fn refusal<E: Engine>(trio: &Trio<E>) -> &str {
 
 pub(crate) fn removal_just_after_a_follower_failed_is_refused<E: Engine>() {
     for asks_leader in [true, false] {
-        let (mut trio, leader) = Trio::<E>::led();
+        let (mut trio, leader) = Trio::<E>::with_leader();
         let [failed, healthy] = [leader % 3 + 1, (leader + 1) % 3 + 1];
         trio.connect(&[leader, healthy]);
         trio.ask(if asks_leader { leader } else { healthy }, remove(healthy));
-        trio.pass(RETRY_TIME);
+        trio.advance(RETRY_TIME);
         assert!(refusal(&trio).contains(&format!("node {failed} does not answer")), "{}", refusal(&trio));
         trio.decide(leader, 2);
         trio.execute(leader, remove(failed));
@@ -150,7 +150,7 @@ pub(crate) fn removal_just_after_a_follower_failed_is_refused<E: Engine>() {
 
 /// The response to the first request's probe arrives after the second request, and after its sender has failed.
 pub(crate) fn response_to_an_earlier_probe_confirms_no_quorum<E: Engine>() {
-    let (mut trio, leader) = Trio::<E>::led();
+    let (mut trio, leader) = Trio::<E>::with_leader();
     let [failed, healthy] = [leader % 3 + 1, (leader + 1) % 3 + 1];
     trio.ask(leader, remove(leader));
     trio.connect(&[leader, failed]);
@@ -161,28 +161,28 @@ pub(crate) fn response_to_an_earlier_probe_confirms_no_quorum<E: Engine>() {
     trio.connect(&[leader]);
     trio.ask(leader, remove(healthy));
     trio.round();
-    trio.pass(STEP);
+    trio.advance(STEP);
     assert!(trio.replica(leader).engine().membership().is_voter(NodeId(healthy)));
     assert_eq!(trio.replica(leader).standing().last, trio.replica(leader).standing().commit);
 }
 
 pub(crate) fn removal_with_lost_probes_succeeds_on_retry<E: Engine>() {
-    let (mut trio, leader) = Trio::<E>::led();
+    let (mut trio, leader) = Trio::<E>::with_leader();
     trio.ask(leader, remove(leader % 3 + 1));
-    assert!(trio.with_copies(CLOCK_READING, 0, |trio| trio.pass(STEP * 10)) > 0);
+    assert!(trio.with_copies(CLOCK_READING, 0, |trio| trio.advance(STEP * 10)) > 0);
     assert_eq!(trio.last_administered(), None);
-    trio.pass(RETRY_TIME);
+    trio.advance(RETRY_TIME);
     assert_eq!(trio.last_administered(), Some(&Ok(())));
 }
 
 /// The learner has the whole log, so the engine considers it caught up.
 pub(crate) fn promotion_of_a_failed_learner_that_the_quorum_needs_is_refused<E: Engine>() {
-    let (mut trio, leader) = Trio::<E>::led();
+    let (mut trio, leader) = Trio::<E>::with_leader();
     trio.start_fourth(false);
     trio.execute(leader, add(4));
     trio.connect(&[leader, leader % 3 + 1]);
     trio.ask(leader, AdminRequest::Promote { node: NodeId(4) });
-    trio.pass(Duration::from_secs(11));
+    trio.advance(Duration::from_secs(11));
     assert!(refusal(&trio).contains("did not catch up"), "{}", refusal(&trio));
     trio.decide(leader, 2);
 }

@@ -17,7 +17,7 @@ fn stalled<E: Engine>(config: NodeConfig) -> (Trio<E>, u64) {
     let at = trio.leader_of(1).max(1);
     trio.stall(at);
     trio.propose(at, 2);
-    trio.pass(MOMENT);
+    trio.advance(MOMENT);
     (trio, at)
 }
 
@@ -29,7 +29,7 @@ pub(crate) fn apply_by_default_waits_for_local_disk<E: Engine>() {
     let (mut trio, at) = stalled::<E>(NodeConfig::default());
     assert!(!trio.is_answered(2) && !trio.applied(at).contains(&2), "{}", E::NAME);
     trio.resume_disks();
-    trio.pass(MOMENT);
+    trio.advance(MOMENT);
     assert!(trio.is_answered(2), "{}: no response after the stall ended", E::NAME);
 }
 
@@ -51,9 +51,9 @@ pub(crate) fn snapshot_with_apply_ahead_waits_for_disk<E: Engine>() {
     let (mut trio, at) = stalled::<E>(running_ahead().snapshot_every_entries(1));
     assert!(trio.is_answered(2), "{}", E::NAME);
     trio.propose(at, 3);
-    trio.pass(MOMENT);
+    trio.advance(MOMENT);
     assert!(!trio.is_answered(3), "{}: a snapshot is due, and waits for the disk", E::NAME);
     trio.resume_disks();
-    trio.pass(MOMENT);
+    trio.advance(MOMENT);
     assert!(trio.is_answered(3), "{}", E::NAME);
 }

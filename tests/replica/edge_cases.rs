@@ -25,7 +25,7 @@ pub(crate) fn snapshot_newer_than_log_is_installed_at_start<E: Engine>() {
 pub(crate) fn applied_index_ahead_of_engine_is_tolerated<E: Engine>() {
     let mut pair = Pair::<E>::elected();
     pair.leader.applied(Index(200));
-    pair.pass(Duration::from_millis(200));
+    pair.advance(Duration::from_millis(200));
     assert!(pair.leader.stopped().is_none());
 }
 
@@ -39,7 +39,7 @@ pub(crate) fn response_to_earlier_incarnation_confirms_no_read<E: Engine>() {
 
     pair.restart_follower();
     pair.leader.propose(pair.now, Bytes::from_static(b"w"), 1);
-    pair.pass(Duration::from_millis(200));
+    pair.advance(Duration::from_millis(200));
     let commit = pair.leader.standing().commit;
     pair.follower.applied(before);
     pair.reads.clear();
@@ -91,7 +91,7 @@ pub(crate) fn refused_proposal_is_retried_with_backoff<E: Engine>() {
     let mut pair = Pair::<E>::elected();
     pair.drops_incoming = true;
     while pair.leader.standing().role == Role::Leader {
-        pair.pass(Duration::from_millis(20));
+        pair.advance(Duration::from_millis(20));
     }
     pair.drops_incoming = false;
     assert_eq!(pair.follower.standing().leader, Some(NodeId(1)), "the follower does not know yet");
@@ -109,7 +109,7 @@ pub(crate) fn read_with_hung_state_machine_times_out<E: Engine>() {
     pair.run(8);
     assert!(pair.reads.is_empty(), "nothing was applied");
     for _ in 0..60 {
-        pair.pass(Duration::from_millis(100));
+        pair.advance(Duration::from_millis(100));
     }
     assert!(matches!(pair.failed_reads[..], [(9, Error::NoLeader { .. })]), "{:?}", pair.failed_reads);
 }
@@ -118,7 +118,7 @@ pub(crate) fn read_with_hung_state_machine_times_out<E: Engine>() {
 pub(crate) fn expired_proposal_is_not_appended<E: Engine>() {
     let mut pair = Pair::<E>::elected();
     let (proposed_at, before) = (pair.now, pair.leader.standing().last);
-    pair.pass(Duration::from_secs(6));
+    pair.advance(Duration::from_secs(6));
     pair.leader.propose(proposed_at, Bytes::from_static(b"w"), 1);
     pair.run(8);
     assert!(matches!(pair.failed[..], [(1, Error::NoLeader { .. })]), "{:?}", pair.failed);
@@ -161,7 +161,7 @@ pub(crate) fn leader_with_full_disk_refuses_all_proposals<E: Engine>() {
     assert!(pair.leader.stopped().is_none());
     pair.leader.set_room(DiskSpace::Ample);
     // The leader proposes nothing until the leadership transfer times out.
-    pair.pass(Duration::from_secs(2));
+    pair.advance(Duration::from_secs(2));
     let resumed = pair.leader.standing().last;
     pair.follower.propose(pair.now, Bytes::from_static(b"after"), 4);
     pair.run(8);

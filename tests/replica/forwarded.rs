@@ -56,20 +56,20 @@ fn replay_logs<E: Engine>(trio: &Trio<E>, command: u8) -> ([usize; 3], Option<Se
 }
 
 /// Starts a cluster with an open session. Also returns the IDs of the leader, a follower and the session.
-fn led<E: Engine>() -> (Trio<E>, u64, u64, SessionId) {
-    let (mut trio, leader) = Trio::<E>::led();
+fn with_leader<E: Engine>() -> (Trio<E>, u64, u64, SessionId) {
+    let (mut trio, leader) = Trio::<E>::with_leader();
     assert_eq!(trio.replica(leader).standing().role, Role::Leader);
     trio.propose_in_session(leader, SessionOp::Open { idle_max_ms: 3_600_000 }, 0, 2);
-    trio.pass(Duration::from_secs(1));
+    trio.advance(Duration::from_secs(1));
     let session = replay_logs(&trio, 1).1.expect("a session is open");
     (trio, leader, leader % 3 + 1, session)
 }
 
 pub(crate) fn duplicated_forward_is_applied_once<E: Engine>() {
-    let (mut trio, _, follower, _) = led::<E>();
+    let (mut trio, _, follower, _) = with_leader::<E>();
     let repeated = trio.with_copies(FORWARD, 2, |trio| {
         trio.propose(follower, 7);
-        trio.pass(LONG);
+        trio.advance(LONG);
     });
     assert!(repeated > 0 && trio.is_answered(7), "{}: {:?}", E::NAME, trio.failure(7));
     assert_eq!(replay_logs(&trio, 7).0, [1; 3], "{}", E::NAME);
@@ -80,22 +80,22 @@ fn assert_retry_applies_once<E: Engine>(mut trio: Trio<E>, follower: u64, op: Se
     let ended = trio.failure(7);
     assert!(matches!(ended, Some(Error::OutcomeUnknown { .. })), "{}: {ended:?}", E::NAME);
     trio.connect(&[1, 2, 3]);
-    trio.pass(LONG);
+    trio.advance(LONG);
     assert_eq!(replay_logs(&trio, 7).0, [before; 3], "{}: the node does not retry on its own", E::NAME);
     for (id, ticket) in [(follower, 8), (follower % 3 + 1, 9)] {
         trio.propose_in_session(id, op, 7, ticket);
-        trio.pass(LONG);
+        trio.advance(LONG);
         assert!(trio.is_answered(ticket), "{}: {:?}", E::NAME, trio.failure(ticket));
     }
     assert_eq!(replay_logs(&trio, 7).0, [1; 3], "{}", E::NAME);
 }
 
 pub(crate) fn lost_forward_after_retry_is_applied_once<E: Engine>() {
-    let (mut trio, _, follower, session) = led::<E>();
+    let (mut trio, _, follower, session) = with_leader::<E>();
     let op = SessionOp::Command { session, sequence: 1, acknowledged: 1 };
     let lost = trio.with_copies(FORWARD, 0, |trio| {
         trio.propose_in_session(follower, op, 7, 7);
-        trio.pass(LONG);
+        trio.advance(LONG);
     });
     assert_eq!(lost, 1, "{}", E::NAME);
     assert_retry_applies_once(trio, follower, op, 0);
@@ -103,21 +103,21 @@ pub(crate) fn lost_forward_after_retry_is_applied_once<E: Engine>() {
 
 /// The other members commit the command, and the follower receives no messages.
 pub(crate) fn forward_with_lost_response_is_applied_once<E: Engine>() {
-    let (mut trio, _, follower, session) = led::<E>();
+    let (mut trio, _, follower, session) = with_leader::<E>();
     let op = SessionOp::Command { session, sequence: 1, acknowledged: 1 };
     trio.drop_incoming(follower);
     trio.propose_in_session(follower, op, 7, 7);
-    trio.pass(LONG);
+    trio.advance(LONG);
     assert_retry_applies_once(trio, follower, op, 1);
 }
 
 /// A leader that has stepped down refuses a forwarded proposal. The refusal is duplicated or lost.
 pub(crate) fn refused_forward_is_applied_at_most_once<E: Engine>() {
     for copies in [0, 2] {
-        let (mut trio, leader, follower, _) = led::<E>();
+        let (mut trio, leader, follower, _) = with_leader::<E>();
         trio.drop_incoming(leader);
         while trio.replica(leader).standing().role == Role::Leader {
-            trio.pass(Duration::from_millis(20));
+            trio.advance(Duration::from_millis(20));
         }
         trio.connect(&[1, 2, 3]);
         assert_eq!(
@@ -127,7 +127,7 @@ pub(crate) fn refused_forward_is_applied_at_most_once<E: Engine>() {
         );
         let refusals = trio.with_copies(FORWARD_REFUSED, copies, |trio| {
             trio.propose(follower, 7);
-            trio.pass(LONG);
+            trio.advance(LONG);
         });
         assert!(refusals > 0, "{}: nothing was refused", E::NAME);
         let count = usize::from(trio.is_answered(7));
@@ -138,37 +138,37 @@ pub(crate) fn refused_forward_is_applied_at_most_once<E: Engine>() {
 
 /// The transport reports that the connection to the leader is lost: a proposal that was never sent waits for the next leader.
 pub(crate) fn unsent_proposal_waits_for_next_leader<E: Engine>() {
-    let (mut trio, leader, follower, _) = led::<E>();
+    let (mut trio, leader, follower, _) = with_leader::<E>();
     trio.connect(&[follower, follower % 3 + 1]);
     trio.report_unreachable(follower, leader);
     trio.propose(follower, 7);
-    trio.pass(LONG);
+    trio.advance(LONG);
     assert!(trio.is_answered(7), "{}: {:?}", E::NAME, trio.failure(7));
 }
 
 /// A proposal that was never sent is reported as not executed if no leader is elected.
 pub(crate) fn unsent_proposal_without_leader_fails_without_effect<E: Engine>() {
-    let (mut trio, leader, follower, _) = led::<E>();
+    let (mut trio, leader, follower, _) = with_leader::<E>();
     trio.connect(&[]);
     trio.report_unreachable(follower, leader);
     trio.propose(follower, 7);
-    trio.pass(LONG);
+    trio.advance(LONG);
     assert!(matches!(trio.failure(7), Some(Error::NoLeader { .. })), "{}: {:?}", E::NAME, trio.failure(7));
 }
 
 /// Not every transport reports that a connection is back.
 pub(crate) fn forwarding_resumes_on_message_from_leader<E: Engine>() {
-    let (mut trio, leader, follower, _) = led::<E>();
+    let (mut trio, leader, follower, _) = with_leader::<E>();
     trio.report_unreachable(follower, leader);
     trio.propose(follower, 7);
-    trio.pass(Duration::from_secs(1));
+    trio.advance(Duration::from_secs(1));
     assert!(trio.is_answered(7), "{}: {:?}", E::NAME, trio.failure(7));
 }
 
 /// Clients keep writing on a member during its removal. Each write ends promptly with a known outcome.
 pub(crate) fn writes_during_removal_end_with_known_outcome<E: Engine>() {
     for leads in [false, true] {
-        let (mut trio, leader, follower, _) = led::<E>();
+        let (mut trio, leader, follower, _) = with_leader::<E>();
         let removed = if leads { leader } else { follower };
         let commands = 10..150;
         for command in commands.clone() {
@@ -178,10 +178,10 @@ pub(crate) fn writes_during_removal_end_with_known_outcome<E: Engine>() {
             trio.propose(removed, command);
             trio.round();
             if command % 6 == 0 {
-                trio.pass(STEP);
+                trio.advance(STEP);
             }
         }
-        trio.pass(Duration::from_secs(1));
+        trio.advance(Duration::from_secs(1));
         let ended = |command: u8| match trio.failure(command) {
             None => trio.is_answered(command),
             Some(error) => matches!(error, Error::NoLeader { removed: Some(_), .. }),
@@ -194,28 +194,28 @@ pub(crate) fn writes_during_removal_end_with_known_outcome<E: Engine>() {
 
 /// Bounds in virtual time how long the removal of the leader interrupts writes.
 pub(crate) fn write_after_leader_removal_completes_within_two_election_timeouts<E: Engine>() {
-    let (mut trio, leader, follower, _) = led::<E>();
+    let (mut trio, leader, follower, _) = with_leader::<E>();
     let deadline = trio.now + 2 * NodeConfig::default().election_timeout_max;
     trio.ask(leader, AdminRequest::Remove { node: NodeId(leader) });
-    trio.pass_until(|trio| trio.last_administered().is_some());
+    trio.advance_until(|trio| trio.last_administered().is_some());
     assert_eq!(trio.last_administered(), Some(&Ok(())), "{}", E::NAME);
     trio.propose(follower, 7);
-    trio.pass_until(|trio| trio.is_answered(7));
+    trio.advance_until(|trio| trio.is_answered(7));
     assert!(trio.now < deadline, "{}: acknowledged at {:?}, after {deadline:?}", E::NAME, trio.now);
 }
 
 /// The member has not learned of its removal, and still forwards to the leader.
 pub(crate) fn forward_from_removed_member_is_refused<E: Engine>() {
-    let (mut trio, leader, follower, _) = led::<E>();
+    let (mut trio, leader, follower, _) = with_leader::<E>();
     trio.drop_incoming(follower);
     trio.ask(leader, AdminRequest::Remove { node: NodeId(follower) });
     while trio.replica(leader).engine().membership().contains(NodeId(follower)) {
-        trio.pass(STEP);
+        trio.advance(STEP);
     }
     assert_eq!(trio.leader_of(follower), leader, "{}: the follower does not know of its removal", E::NAME);
     let refused = trio.with_copies(FORWARD_REFUSED, 1, |trio| {
         trio.propose(follower, 7);
-        trio.pass(Duration::from_secs(1));
+        trio.advance(Duration::from_secs(1));
     });
     assert!(refused > 0, "{}: {:?}", E::NAME, trio.failure(7));
     assert_eq!(replay_logs(&trio, 7).0, [0; 3], "{}", E::NAME);
@@ -223,7 +223,7 @@ pub(crate) fn forward_from_removed_member_is_refused<E: Engine>() {
 
 /// The leader drops the other messages of a store that has not passed the handshake.
 pub(crate) fn proposal_that_overtakes_the_handshake_is_retried<E: Engine>() {
-    let (mut trio, leader) = Trio::<E>::led();
+    let (mut trio, leader) = Trio::<E>::with_leader();
     trio.start_fourth(false);
     trio.ask(leader, AdminRequest::AddLearner { node: NodeId(4), address: "there:4".to_owned() });
     for _ in 0..1000 {
@@ -234,12 +234,12 @@ pub(crate) fn proposal_that_overtakes_the_handshake_is_retried<E: Engine>() {
         trio.round();
     }
     let lost = trio.with_copies(HANDSHAKE, 0, |trio| {
-        trio.pass_until(|trio| trio.leader_of(4) == leader);
+        trio.advance_until(|trio| trio.leader_of(4) == leader);
         trio.propose(4, 7);
-        trio.pass(5 * STEP);
+        trio.advance(5 * STEP);
     });
     assert!(lost > 0 && !trio.is_answered(7));
-    trio.pass(LONG);
+    trio.advance(LONG);
     assert!(trio.is_answered(7), "{}: {:?}", E::NAME, trio.failure(7));
     assert_eq!(replay_logs(&trio, 7).0, [1; 3], "{}", E::NAME);
 }

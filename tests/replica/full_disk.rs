@@ -18,19 +18,19 @@ pub(crate) fn follower_with_full_disk_refuses_entries_and_keeps_following<E: Eng
     let before = pair.follower.standing().last;
     pair.follower.set_room(DiskSpace::Spent);
     pair.leader.propose(pair.now, Bytes::from_static(b"meanwhile"), 2);
-    pair.pass(Duration::from_secs(5));
+    pair.advance(Duration::from_secs(5));
     let status = pair.follower.standing();
     assert_eq!((status.role, status.leader, status.last), (Role::Follower, Some(NodeId(1)), before));
     assert_eq!(pair.leader.standing().last, before.next());
     pair.follower.set_room(DiskSpace::Scarce);
-    pair.pass(Duration::from_secs(1));
+    pair.advance(Duration::from_secs(1));
     assert_eq!(pair.follower.standing().last, before.next());
 }
 
 /// Multi-Paxos can elect a member that lacks entries. A member with a full disk cannot store them, so it never reaches the point where it
 /// would transfer leadership.
 pub(crate) fn member_with_full_disk_does_not_block_elections<E: Engine>() {
-    let (mut trio, leader) = Trio::<E>::led();
+    let (mut trio, leader) = Trio::<E>::with_leader();
     let full = leader % 3 + 1;
     trio.replica_mut(full).set_room(DiskSpace::Spent);
     // More entries than the window of a Multi-Paxos leader.
@@ -42,7 +42,7 @@ pub(crate) fn member_with_full_disk_does_not_block_elections<E: Engine>() {
         let leader = trio.leader_of(full);
         assert!(leader != 0 && leader != full, "{}: node {full} follows {leader}", E::NAME);
         trio.connect(&[full, 6 - full - leader]);
-        trio.pass(Duration::from_secs(5));
+        trio.advance(Duration::from_secs(5));
         trio.connect(&[1, 2, 3]);
         trio.decide(leader, command);
     }

@@ -24,13 +24,13 @@ pub(crate) fn stopping_leader_transfers_leadership<E: Engine>() {
 /// No proposal waits for a heartbeat, on any member and in any phase of the transfer.
 pub(crate) fn leadership_transfer_delays_writes_by_few_round_trips<E: Engine>() {
     for rounds in 0..12 {
-        let (mut trio, leader) = Trio::<E>::led();
+        let (mut trio, leader) = Trio::<E>::with_leader();
         trio.replica_mut(leader).defer_commit_notice(true); // the leader sends no separate commit messages
         (1..=3).for_each(|id| trio.propose(id, 10 + id as u8));
         (0..rounds).for_each(|_| trio.round());
         trio.ask(leader, AdminRequest::Transfer { to: None });
         (1..=3).for_each(|id| trio.propose(id, 20 + id as u8));
-        trio.pass(Duration::from_millis(80));
+        trio.advance(Duration::from_millis(80));
         let waiting: Vec<u8> =
             [11, 12, 13, 21, 22, 23].into_iter().filter(|it| !trio.is_answered(*it)).collect();
         assert!(waiting.is_empty(), "{}, after {rounds} rounds: {waiting:?}", E::NAME);
@@ -40,29 +40,30 @@ pub(crate) fn leadership_transfer_delays_writes_by_few_round_trips<E: Engine>() 
 
 /// Applies `inject_fault` to the leader of 3 nodes, waits until the leader steps down, and returns the cause that it reports.
 fn step_down_cause<E: Engine>(inject_fault: impl FnOnce(&mut Trio<E>, u64)) -> &'static str {
-    let (mut trio, leader) = Trio::<E>::led();
+    let (mut trio, leader) = Trio::<E>::with_leader();
     let generation = trio.replica(leader).standing().generation;
     inject_fault(&mut trio, leader);
-    trio.pass_until(|trio| trio.replica(leader).standing().role != Role::Leader);
+    trio.advance_until(|trio| trio.replica(leader).standing().role != Role::Leader);
     trio.replica(leader).why_leadership_ended(trio.now, generation)
 }
 
 pub(crate) fn leader_stepping_down_reports_disk_or_quorum<E: Engine>() {
-    let is_alone = |trio: &mut Trio<E>, leader: u64| trio.connect(&[leader % 3 + 1, (leader + 1) % 3 + 1]);
-    assert_eq!(step_down_cause(is_alone), "it lost contact with a quorum");
-    let hangs = |trio: &mut Trio<E>, leader: u64| {
+    // Only the 2 followers stay connected.
+    let isolate = |trio: &mut Trio<E>, leader: u64| trio.connect(&[leader % 3 + 1, (leader + 1) % 3 + 1]);
+    assert_eq!(step_down_cause(isolate), "it lost contact with a quorum");
+    let stall_disk = |trio: &mut Trio<E>, leader: u64| {
         trio.stall(leader);
         trio.propose(leader, 10);
     };
-    assert_eq!(step_down_cause(hangs), "its disk does not answer");
+    assert_eq!(step_down_cause(stall_disk), "its disk does not answer");
 }
 
 pub(crate) fn suspended_leader_reports_higher_term<E: Engine>() {
-    let suspended = |trio: &mut Trio<E>, leader: u64| {
+    let suspend = |trio: &mut Trio<E>, leader: u64| {
         trio.suspended = Some(leader);
         let leads = |trio: &Trio<E>, id: u64| trio.replica(id).standing().role == Role::Leader;
-        trio.pass_until(|trio| (1..=3).any(|id| id != leader && leads(trio, id)));
+        trio.advance_until(|trio| (1..=3).any(|id| id != leader && leads(trio, id)));
         trio.suspended = None;
     };
-    assert_eq!(step_down_cause(suspended), "it saw a higher term or ballot");
+    assert_eq!(step_down_cause(suspend), "it saw a higher term or ballot");
 }

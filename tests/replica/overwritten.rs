@@ -8,14 +8,14 @@ use quorate::runtime::Role;
 use crate::trio::Trio;
 
 /// Starts a cluster, and also returns the IDs of the leader and the 2 followers.
-fn led() -> (Trio<Raft>, u64, [u64; 2]) {
-    let (trio, leader) = Trio::led();
+fn with_leader() -> (Trio<Raft>, u64, [u64; 2]) {
+    let (trio, leader) = Trio::with_leader();
     (trio, leader, [leader % 3 + 1, (leader + 1) % 3 + 1])
 }
 
 /// Starts a cluster in which both followers have received an entry, and the disk of the first follower is stalled.
 fn with_write_in_flight() -> (Trio<Raft>, u64, [u64; 2]) {
-    let (mut trio, leader, followers) = led();
+    let (mut trio, leader, followers) = with_leader();
     trio.stall(followers[0]);
     trio.propose(leader, 2);
     (0..8).for_each(|_| trio.round());
@@ -32,7 +32,7 @@ fn pending_acknowledgement_is_dropped_in_new_term() {
     trio.connect(&followers);
     let round = |trio: &Trio<Raft>| trio.replica(followers[0]).standing().generation.round;
     let term = round(&trio);
-    trio.pass_until(|trio| round(trio) > term);
+    trio.advance_until(|trio| round(trio) > term);
     let receivers = trio.end_stall();
     assert!(!receivers.contains(&leader), "the follower acknowledges to the leader of an old term");
 }
@@ -48,7 +48,7 @@ fn pending_acknowledgement_is_sent_once_durable() {
 /// A partitioned leader keeps appending entries. The next leader's log replaces them, and they are freed from the cache.
 #[test]
 fn truncated_entries_leave_cache() {
-    let (mut trio, leader, followers) = led();
+    let (mut trio, leader, followers) = with_leader();
     trio.connect(&followers);
     // Each command gets its own entry, and the next leader has fewer entries at these indexes.
     for _ in 0..8 {
@@ -56,11 +56,11 @@ fn truncated_entries_leave_cache() {
         (0..8).for_each(|_| trio.round());
     }
     assert!(trio.replica(leader).cached_bytes() > 512 << 10);
-    trio.pass_until(|trio| followers.iter().any(|id| trio.replica(*id).standing().role == Role::Leader));
+    trio.advance_until(|trio| followers.iter().any(|id| trio.replica(*id).standing().role == Role::Leader));
     // Wait for the request timeout. Until then a replaced command would be proposed again.
-    trio.pass(Duration::from_secs(6));
+    trio.advance(Duration::from_secs(6));
     trio.connect(&[1, 2, 3]);
-    trio.pass_until(|trio| {
+    trio.advance_until(|trio| {
         let [one, two] = [leader, followers[0]].map(|id| trio.replica(id).standing());
         one.generation == two.generation && one.last == two.last && one.commit == two.commit
     });

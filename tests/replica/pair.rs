@@ -114,7 +114,7 @@ impl<E: Engine> Pair<E> {
     }
 
     /// Advances time, in steps short enough for heartbeats.
-    pub(crate) fn pass(&mut self, time: Duration) {
+    pub(crate) fn advance(&mut self, time: Duration) {
         let end = self.now + time;
         while self.now < end {
             self.now = self.now + Duration::from_millis(20);

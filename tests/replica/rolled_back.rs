@@ -14,7 +14,7 @@ const A_WHILE: Duration = Duration::from_secs(10);
 
 /// Starts a cluster whose nodes may stop. Also returns the node IDs, with the leader first.
 fn cluster<E: Engine>() -> (Trio<E>, [u64; 3]) {
-    let (mut trio, leader) = Trio::<E>::led();
+    let (mut trio, leader) = Trio::<E>::with_leader();
     trio.may_stop = true;
     (trio, [leader, leader % 3 + 1, (leader + 1) % 3 + 1])
 }
@@ -44,7 +44,7 @@ pub(crate) fn follower_that_lost_acknowledged_entries_stops_and_is_not_counted<E
     let newest = trio.disk(follower).clone();
     trio.start(follower, image);
     trio.propose(leader, 3);
-    trio.pass(A_WHILE);
+    trio.advance(A_WHILE);
     assert_detected(&trio, follower, leader);
     assert!(!trio.is_answered(3), "{}: the old image has completed a quorum", E::NAME);
 
@@ -61,7 +61,7 @@ pub(crate) fn leader_that_lost_committed_entries_stops<E: Engine>() {
     trio.decide(leader, 2);
     trio.start(leader, image);
     reconnect(&mut trio, follower, leader);
-    trio.pass(STEP);
+    trio.advance(STEP);
     assert_detected(&trio, leader, follower);
 }
 
@@ -73,7 +73,7 @@ pub(crate) fn witness_that_returns_late_still_detects_the_rollback<E: Engine>() 
     (2..6).for_each(|command| trio.decide(leader, command));
     trio.start(follower, image);
     trio.connect(&[follower, away]);
-    trio.pass(A_WHILE);
+    trio.advance(A_WHILE);
     trio.decide(away, 9);
     assert_eq!(trio.replica(follower).stopped(), None, "no reachable member can know");
     trio.connect(&[leader, follower]);
@@ -99,11 +99,11 @@ pub(crate) fn restarts_and_replayed_reports_stop_no_node<E: Engine>() {
             let now = trio.now;
             trio.replica_mut(to).receive(now, NodeId(from), frame);
         }
-        trio.pass(STEP);
+        trio.advance(STEP);
         assert_eq!([leader, follower].map(|node| trio.replica(node).stopped()), [None; 2], "{}", E::NAME);
     }
     assert!(reports.len() > 8, "{}: {} reports were replayed", E::NAME, reports.len());
     trio.propose(leader, 9);
-    trio.pass(Duration::from_secs(3));
+    trio.advance(Duration::from_secs(3));
     assert!(trio.is_answered(9), "{}: a witness still suspects a rollback", E::NAME);
 }

@@ -20,7 +20,7 @@ struct SingleNode<E: Engine> {
 }
 
 impl<E: Engine> SingleNode<E> {
-    fn pass(&mut self, time: Duration) {
+    fn advance(&mut self, time: Duration) {
         let end = self.now + time;
         while self.now < end {
             self.now = self.now + Duration::from_millis(500);
@@ -47,16 +47,16 @@ pub(crate) fn ended_sessions_are_dropped_without_writes<E: Engine>() {
     let replica = member::<E>(1, 1, None);
     let applier = Applier::new(Sum::default(), replica.engine().membership().clone());
     let mut alone = SingleNode { replica, applier, now: Time::ZERO };
-    alone.pass(Duration::from_secs(5));
+    alone.advance(Duration::from_secs(5));
     let before = alone.log_size();
     for idle_max_ms in [10_000, 20_000, 30_000] {
         let open = SessionOp::Open { idle_max_ms };
         alone.replica.propose_in_session(alone.now, open, Bytes::new(), 1);
     }
-    alone.pass(Duration::from_secs(5));
+    alone.advance(Duration::from_secs(5));
     let opened = alone.log_size();
     assert!(opened.1 > before.1);
-    alone.pass(Duration::from_secs(3600));
+    alone.advance(Duration::from_secs(3600));
     let (last, bytes) = alone.log_size();
     assert_eq!(bytes, before.1);
     // Entries are appended after 1 minute, 2 minutes, 4 minutes, and so on.

@@ -9,7 +9,7 @@ use quorate::storage::DiskSpace;
 
 use super::trio::{STEP, Trio};
 
-/// Starts 3 members, of which 1 lags and is receiving a snapshot. The transfer outlasts the next 2 snapshots of the other members.
+/// Starts 3 members, one of which lags and is receiving a snapshot. The transfer outlasts the next 2 snapshots of the other members.
 /// Also returns the IDs of the leader (node 1 without a leader) and of the lagging member.
 fn with_one_behind<E: Engine>() -> (Trio<E>, u64, u64) {
     let mut trio =
@@ -28,7 +28,7 @@ fn with_one_behind<E: Engine>() -> (Trio<E>, u64, u64) {
 fn write<E: Engine>(trio: &mut Trio<E>, writer: u64, count: usize) {
     for _ in 0..count {
         trio.propose(writer, 2);
-        trio.pass(STEP);
+        trio.advance(STEP);
     }
 }
 
@@ -53,9 +53,9 @@ pub(crate) fn retained_log_is_released_on_catch_up_or_full_disk<E: Engine>() {
         assert!(retained(&trio) >= 80, "{}: {} are kept", E::NAME, retained(&trio));
         if is_full {
             trio.replica_mut(writer).set_room(DiskSpace::Scarce);
-            trio.pass(STEP);
+            trio.advance(STEP);
         } else {
-            trio.pass(Duration::from_secs(60));
+            trio.advance(Duration::from_secs(60));
         }
         assert!(retained(&trio) <= 50, "{}: {} are kept, full: {is_full}", E::NAME, retained(&trio));
     }

@@ -34,7 +34,7 @@ pub(crate) fn snapshot_request_completes_when_earlier_entries_are_covered<E: Eng
         (1, &[][..]),
         "the snapshot is in progress"
     );
-    // Request snapshots again after another write. Only 1 snapshot runs at a time, and the first does not cover that write.
+    // Request snapshots again after another write. Only a single snapshot runs at a time, and the first does not cover that write.
     pair.write(0);
     let second = last_entry_passed(&pair);
     assert!(second > first);
@@ -50,7 +50,7 @@ pub(crate) fn snapshot_request_completes_when_earlier_entries_are_covered<E: Eng
     assert_eq!(pair.snapshots[1..], [(2, Ok(second)), (3, Ok(second))], "1 snapshot completes both requests");
     // The newest snapshot covers all entries, so the request completes without a new snapshot.
     pair.leader.take_snapshot(4);
-    pair.pass(Duration::from_secs(1));
+    pair.advance(Duration::from_secs(1));
     assert_eq!((snapshots_requested(&pair), &pair.snapshots[3..]), (2, &[(4, Ok(second))][..]));
 }
 
@@ -60,7 +60,7 @@ pub(crate) fn failed_snapshot_is_reported_with_cause<E: Engine>() {
     pair.leader.take_snapshot(1);
     pair.run(8);
     pair.leader.snapshot_taken(pair.now, Err("the disk is on fire".to_owned()));
-    pair.pass(Duration::from_secs(1));
+    pair.advance(Duration::from_secs(1));
     let reason = "a snapshot could not be taken: the disk is on fire".to_owned();
     assert_eq!(pair.snapshots, [(1, Err(Error::Refused { reason }))]);
     assert_eq!(snapshots_requested(&pair), 1, "no request is pending");

@@ -60,7 +60,7 @@ const STORE_QUERY: u8 = 10;
 pub(crate) const HANDSHAKE: u8 = 11;
 /// The verdict in a handshake message that names the store ID on record for the receiver.
 const KNOWN_BY: u8 = 2;
-/// The interval by which [`Trio::pass`] advances time.
+/// The interval by which [`Trio::advance`] advances time.
 pub(crate) const STEP: Duration = Duration::from_millis(20);
 
 impl<E: Engine> Trio<E> {
@@ -96,7 +96,7 @@ impl<E: Engine> Trio<E> {
     }
 
     /// Starts a trio and commits command 1. Also returns the leader's ID.
-    pub(crate) fn led() -> (Self, u64) {
+    pub(crate) fn with_leader() -> (Self, u64) {
         let mut trio = Self::new(0);
         trio.decide(1, 1);
         let leader = trio.leader_of(1);
@@ -249,7 +249,7 @@ impl<E: Engine> Trio<E> {
     pub(crate) fn decide(&mut self, id: u64, command: u8) {
         for _ in 0..40 {
             self.propose(id, command);
-            self.pass(Duration::from_secs(3));
+            self.advance(Duration::from_secs(3));
             if self.answered.contains(&command) {
                 return;
             }
@@ -261,7 +261,7 @@ impl<E: Engine> Trio<E> {
     pub(crate) fn execute(&mut self, id: u64, admin_request: AdminRequest) {
         self.ask(id, admin_request.clone());
         let before = self.administered.len();
-        self.pass(Duration::from_secs(10));
+        self.advance(Duration::from_secs(10));
         assert_eq!(self.administered[before..], [Ok(())], "{}: {admin_request:?}", E::NAME);
     }
 
@@ -294,7 +294,7 @@ impl<E: Engine> Trio<E> {
     }
 
     /// Advances time by `time`, and runs 6 rounds per [`STEP`].
-    pub(crate) fn pass(&mut self, time: Duration) {
+    pub(crate) fn advance(&mut self, time: Duration) {
         let end = self.now + time;
         while self.now < end {
             self.now = self.now + STEP;
@@ -309,11 +309,11 @@ impl<E: Engine> Trio<E> {
     }
 
     /// Advances time until `holds` returns true. Panics after 20 s.
-    pub(crate) fn pass_until(&mut self, holds: impl Fn(&Self) -> bool) {
+    pub(crate) fn advance_until(&mut self, holds: impl Fn(&Self) -> bool) {
         let end = self.now + Duration::from_secs(20);
         while !holds(self) {
             assert!(self.now < end, "{}: the condition did not hold within 20 s", E::NAME);
-            self.pass(STEP);
+            self.advance(STEP);
         }
     }
 

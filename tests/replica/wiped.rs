@@ -26,7 +26,7 @@ fn assert_nothing_is_lost<E: Engine>(trio: &mut Trio<E>) {
     for id in [1, 3] {
         trio.propose(id, 2);
     }
-    trio.pass(LONG);
+    trio.advance(LONG);
     assert!(!trio.is_answered(2), "{}: 2 nodes that lack command 1 have committed", E::NAME);
     trio.connect(&[1, 2, 3]);
     trio.decide(3, 3);
@@ -40,13 +40,13 @@ pub(crate) fn wiped_node_cannot_vote_and_warns<E: Engine>() {
     let mut trio = one_disk_of_two_is_lost::<E>();
     trio.start_on_new_disk(1);
     trio.connect(&[1, 3]);
-    trio.pass(LONG);
+    trio.advance(LONG);
     let refused = trio.replica(1).refused_stores();
     assert!(refused.iter().any(|refused| refused.node == NodeId(1)), "{}: {refused:?}", E::NAME);
     let notes = trio.replica(1).notes().join("\n");
     assert!(notes.contains("bring the old disk back, or remove node 1 and add it again"), "{notes}");
     trio.connect(&[1, 2, 3]);
-    trio.pass(LONG);
+    trio.advance(LONG);
     assert!(!trio.disk(1).is_bootstrapped(), "{}: the wiped node has bootstrapped, and can vote", E::NAME);
     trio.connect(&[1, 3]);
     assert_nothing_is_lost(&mut trio);
@@ -60,7 +60,7 @@ pub(crate) fn disk_of_another_bootstrap_is_refused<E: Engine>() {
     let mut trio = one_disk_of_two_is_lost::<E>();
     trio.start(1, foreign);
     trio.connect(&[1, 3]);
-    trio.pass(LONG);
+    trio.advance(LONG);
     assert_nothing_is_lost(&mut trio);
     let refused = trio.replica(3).refused_stores();
     assert!(refused.iter().any(|refused| refused.node == NodeId(1)), "{}: {refused:?}", E::NAME);
@@ -84,7 +84,7 @@ pub(crate) fn bootstrap_waits_for_all_initial_members<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.connect(&[1, 2]);
     trio.propose(1, 1);
-    trio.pass(LONG);
+    trio.advance(LONG);
     assert!(!trio.is_answered(1) && !trio.disk(1).is_bootstrapped());
     let notes = trio.replica(1).notes().join("\n");
     assert!(notes.contains("node 3 has not answered; start it"), "{notes}");
@@ -96,7 +96,7 @@ pub(crate) fn bootstrap_waits_for_all_initial_members<E: Engine>() {
 pub(crate) fn initial_member_with_different_list_warns<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.start_among(1, &[1, 2, 3, 4]);
-    trio.pass(LONG);
+    trio.advance(LONG);
     let notes = trio.replica(1).notes().join("\n");
     let remedy = "node 4 has not answered this node, which was given the members 1, 2, 3, 4: if the others were given another \
                   list, start this node with theirs";
@@ -104,7 +104,7 @@ pub(crate) fn initial_member_with_different_list_warns<E: Engine>() {
 
     let mut trio = Trio::<E>::new(0);
     trio.start_among(1, &[1, 2]);
-    trio.pass(LONG);
+    trio.advance(LONG);
     let notes = trio.replica(3).notes().join("\n");
     // Node 3 knows either the cluster that the others bootstrapped without it, or only their list.
     let causes = ["the others were started with another list", "start all of them with the same list"];
@@ -116,9 +116,9 @@ pub(crate) fn initial_member_with_different_list_warns<E: Engine>() {
 pub(crate) fn message_from_new_node_does_not_affect_bootstrap<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.connect(&[1, 2]);
-    trio.pass(LONG);
+    trio.advance(LONG);
     trio.connect_to_node_4(1);
-    trio.pass(LONG);
+    trio.advance(LONG);
     assert!(!trio.disk(1).is_bootstrapped(), "{}: node 3 has not answered", E::NAME);
     trio.connect(&[1, 2, 3]);
     trio.decide(1, 1);
@@ -140,7 +140,7 @@ pub(crate) fn lagging_learner_follows_leader_with_new_disk<E: Engine>() {
     trio.execute(2, AdminRequest::Transfer { to: Some(NodeId(1)) });
     trio.decide(1, 2);
     trio.connect(&[1, 2, 3]);
-    trio.pass(Duration::from_secs(10));
+    trio.advance(Duration::from_secs(10));
     assert_eq!(trio.replica(3).standing().leader, Some(NodeId(1)), "{}", E::NAME);
     assert!(trio.applied(3).contains(&2), "{}: {:?}", E::NAME, trio.replica(3).notes());
     assert_eq!(trio.replica(3).refused_stores(), []);
@@ -153,7 +153,7 @@ pub(crate) fn quarantined_node_is_readmitted_before_it_votes<E: Engine>() {
     trio.start_in_quarantine(1);
     trio.connect(&[1, 3]);
     assert_nothing_is_lost(&mut trio);
-    trio.pass(LONG);
+    trio.advance(LONG);
     let new_store = trio.replica(1).identity().store;
     let members = trio.replica(2).engine().membership().clone();
     assert!(members.store(NodeId(1)) == Some(new_store) && members.is_voter(NodeId(1)), "{members:?}");
@@ -174,15 +174,15 @@ pub(crate) fn quarantined_node_retries_while_admin_queue_is_full<E: Engine>() {
         let address = format!("there:{port}");
         trio.ask(leader, AdminRequest::SetAddress { node: NodeId(leader), address });
     }
-    trio.pass(STEP);
+    trio.advance(STEP);
     let last = trio.last_administered();
     let is_full =
         matches!(last, Some(Err(Error::Refused { reason })) if reason.contains("too many admin requests"));
     assert!(is_full, "{}: {last:?}", E::NAME);
-    trio.pass(STEP * 10);
+    trio.advance(STEP * 10);
     assert_eq!(trio.leader_of(leader), leader, "{}: only a leader admits disks", E::NAME);
     trio.connect(&[1, 2, 3]);
-    trio.pass(LONG);
+    trio.advance(LONG);
     let new_store = trio.replica(damaged).identity().store;
     let members = trio.replica(leader).engine().membership();
     assert!(
@@ -197,20 +197,20 @@ pub(crate) fn node_readmitted_by_deposed_leader_asks_next_leader<E: Engine>() {
     trio.start_fourth(false);
     trio.decide(1, 1);
     trio.execute(1, AdminRequest::AddLearner { node: NodeId(4), address: String::new() });
-    trio.pass(LONG);
+    trio.advance(LONG);
     let leader = trio.replica(1).standing().leader.expect("there is a leader").0;
     let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
     trio.start_fourth(true);
     let store = trio.replica(4).identity().store;
     trio.connect(&[leader, 4]);
-    trio.pass(Duration::from_millis(300));
+    trio.advance(Duration::from_millis(300));
     let known = trio.replica(4).engine().membership().store(NodeId(4));
     // Raft uses the newest membership in its log, committed or not.
     assert_eq!(known == Some(store), !E::CAPABILITIES.holes, "{}", E::NAME);
     trio.connect(&others);
     trio.decide(others[0], 2);
     trio.connect(&[others[0], others[1], 4]);
-    trio.pass(LONG);
+    trio.advance(LONG);
     assert!(trio.applied(4).contains(&2), "{}: {:?}", E::NAME, trio.replica(4).notes());
 }
 
@@ -220,7 +220,7 @@ pub(crate) fn replacement_disks_do_not_bootstrap<E: Engine>() {
     trio.decide(1, 1);
     (1..=3).for_each(|id| trio.start_in_quarantine(id));
     trio.propose(1, 2);
-    trio.pass(LONG);
+    trio.advance(LONG);
     assert!(!trio.is_answered(2) && (1..=3).all(|id| !trio.disk(id).is_bootstrapped()), "{}", E::NAME);
 }
 
@@ -230,7 +230,7 @@ fn joining_node_refuses_no_initial_member() {
     let mut trio = Trio::<quorate::Raft>::new(0);
     trio.connect(&[1, 2, 4]);
     trio.connect_joining_node(1);
-    trio.pass(LONG);
+    trio.advance(LONG);
     assert_eq!(trio.replica(1).refused_stores(), []);
     let notes = trio.replica(1).notes().join("\n");
     assert!(notes.contains("node 3 has not answered; start it"), "{notes}");
@@ -240,12 +240,12 @@ fn joining_node_refuses_no_initial_member() {
 pub(crate) fn two_nodes_commit_if_third_stops_right_after_bootstrap<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.connect(&[1, 2]);
-    trio.pass(2 * STEP);
+    trio.advance(2 * STEP);
     trio.start_on_new_disk(2);
-    trio.pass(STEP);
+    trio.advance(STEP);
     trio.start_on_new_disk(3);
     trio.connect(&[1, 2, 3]);
-    trio.pass_until(|trio| trio.disk(1).is_bootstrapped());
+    trio.advance_until(|trio| trio.disk(1).is_bootstrapped());
     trio.connect(&[1, 2]);
     trio.decide(2, 1);
 }

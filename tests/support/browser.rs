@@ -16,7 +16,7 @@ use tempfile::TempDir;
 /// The program names under which Chromium is searched in `PATH`.
 const NAMES: [&str; 4] = ["chromium", "chromium-browser", "google-chrome", "google-chrome-stable"];
 
-/// A Chromium process with 1 page. Dropping the value closes the browser.
+/// A Chromium process with a single page. Dropping the value closes the browser.
 #[derive(Debug)]
 pub struct Browser {
     process: Child,

@@ -62,7 +62,7 @@ impl Decoder {
             let payload = self.bytes.split_to(payload_len);
             let found = crc32c::crc32c(&payload);
             if found != header.payload_checksum {
-                return Err(FrameError::PayloadChecksum { found, stated: header.payload_checksum });
+                return Err(FrameError::PayloadChecksum { found, stored: header.payload_checksum });
             }
             let Some(kind) = header.known_kind() else { continue };
             if header.group != GROUP {

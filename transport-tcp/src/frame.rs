@@ -66,10 +66,10 @@ impl Kind {
 pub(crate) enum FrameError {
     #[error("it does not speak this protocol{}", likely_protocol(*first))]
     Magic { first: [u8; 2] },
-    #[error("a frame's header is damaged: checksum {found:08x} instead of {stated:08x}")]
-    HeaderChecksum { found: u32, stated: u32 },
-    #[error("a frame's payload is damaged: checksum {found:08x} instead of {stated:08x}")]
-    PayloadChecksum { found: u32, stated: u32 },
+    #[error("a frame's header is damaged: checksum {found:08x} instead of {stored:08x}")]
+    HeaderChecksum { found: u32, stored: u32 },
+    #[error("a frame's payload is damaged: checksum {found:08x} instead of {stored:08x}")]
+    PayloadChecksum { found: u32, stored: u32 },
     #[error("a frame of protocol version {found} on a connection of version {agreed}")]
     Version { found: u8, agreed: u8 },
     #[error("a frame of {bytes} bytes exceeds the limit of {bytes_max}")]
@@ -157,10 +157,10 @@ impl Header {
         let group = from.get_u32_le();
         let sequence = from.get_u32_le();
         let payload_checksum = from.get_u32_le();
-        let stated = from.get_u32_le();
+        let stored = from.get_u32_le();
         let found = crc32c::crc32c(&bytes[..CHECKSUM_AT]);
-        if found != stated {
-            return Err(FrameError::HeaderChecksum { found, stated });
+        if found != stored {
+            return Err(FrameError::HeaderChecksum { found, stored });
         }
         for (field, in_use) in [
             ("reserved", reserved != 0),

@@ -1,4 +1,4 @@
-//! [`Links`]: the peers that this node dials, with a queue for each.
+//! [`Links`]: the peers that this node dials, with 2 connections each. Every connection has its own outbox (send queue).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,7 +36,9 @@ pub(crate) struct Links {
 #[derive(Debug)]
 struct Link {
     addresses: Arc<PeerAddresses>,
+    /// The outbox for the control and data lanes.
     consensus: Arc<Outbox>,
+    /// The outbox for the bulk lane, whose separate connection keeps large transfers from delaying consensus messages.
     bulk: Arc<Outbox>,
     dialers: [AbortHandle; 2],
 }
@@ -134,7 +136,9 @@ impl Links {
         let connection = |(peer, link): (&NodeId, &Link)| PeerConnection {
             peer: *peer,
             address: link.addresses.address(),
+            // The state of the outbound consensus connection.
             reach: link.consensus.connection_state(),
+            // Whether the peer has an inbound connection to this node.
             calls: self.registry.inbox.has_inbound(*peer),
             refusal: self.registry.refusal(*peer).or_else(|| link.addresses.problem().map(problem)),
         };

@@ -62,7 +62,7 @@ enum Table {
     },
     /// Checks whether durable logs lose entries when a file is damaged.
     Damage {
-        /// Distance in bytes between the offsets at which a bit is flipped or the file is truncated. 1 tries every offset.
+        /// Distance in bytes between the offsets at which a bit is flipped or the file is truncated. A distance of 1 tries every offset.
         #[arg(long, default_value_t = 61)]
         step: u64,
     },

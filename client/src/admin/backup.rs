@@ -22,7 +22,7 @@ use crate::protocol::message::Reply;
 use crate::protocol::stream::{read_frame, write_flushed};
 use crate::protocol::wire::{self, CHUNK_BYTES_MAX, Call, CallResult, OVERHEAD_BYTES};
 
-/// Request number on a backup connection, which carries only 1 request.
+/// Request number on a backup connection, which carries only a single request.
 const NUMBER: u64 = 1;
 /// Maximum size in bytes of a member's reply, which holds at most an error message.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;

@@ -42,7 +42,7 @@ struct RemoteInner {
     connect_timeout: Duration,
     /// Locked while a task connects.
     connection: Arc<AsyncMutex<Option<Arc<Connection>>>>,
-    /// The time at which the member was last found unresponsive. Cleared when the member responds.
+    /// The time of the last slow failed attempt to connect. Cleared by an attempt that succeeds or fails quickly.
     unresponsive_since: Mutex<Option<Instant>>,
 }
 
@@ -186,6 +186,7 @@ impl Remote {
         if unresponsive_since.is_some() {
             return Err(unresponsive());
         }
+        // Joining fails only if the runtime shuts down or the task panics.
         connecting.await.unwrap_or_else(|_| Err(inner.unreachable("this process ends")))
     }
 
@@ -203,13 +204,13 @@ impl Remote {
         if let Some(problem) = &self.address_error {
             return Err(Error::Refused { reason: problem.to_string() });
         }
-        // The last report of an unreachable member is out of date.
-        let lost = |error| {
+        // After a connection failure, the member's last explanation of a missing leader is out of date.
+        let clear_reason = |error| {
             *lock(&self.no_leader) = None;
             error
         };
-        let connection = self.connection().await.map_err(lost)?;
-        let ((leader, reply), reason) = connection.ask(call).await.map_err(lost)?;
+        let connection = self.connection().await.map_err(clear_reason)?;
+        let ((leader, reply), reason) = connection.ask(call).await.map_err(clear_reason)?;
         *lock(&self.leader) = leader;
         self.record_no_leader_reason(reason);
         reply
@@ -316,12 +317,12 @@ mod tests {
             sleep(Duration::from_millis(10)).await;
         }
         let handshake = tokio::spawn(async move {
-            let mut connected_peer = Vec::new();
+            let mut open_streams = Vec::new();
             loop {
                 let (mut stream, _) = member.accept().await.unwrap();
                 // Connections of callers that gave up may be closed.
                 let _ = stream.write_u8(WELCOME).await;
-                connected_peer.push(stream);
+                open_streams.push(stream);
             }
         });
         let reconnects = async {
@@ -354,9 +355,9 @@ mod tests {
         let member = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let remote = Remote::new("counters", member.local_addr().unwrap().to_string());
         let ask = || remote.ask(Request::Query { level: ReadLevel::Linearizable, query: Bytes::new() });
-        // The member closes the connection instead of replying.
         let (_, (mut reader, writer)) = join!(ask(), reply_no_leader(&member));
         assert_eq!(remote.why_no_leader().as_deref(), Some(NO_LEADER_REASON));
+        // The member closes the connection instead of replying.
         let end = async {
             read_frame(&mut reader, 1024).await.unwrap();
             drop((reader, writer));

@@ -18,7 +18,7 @@ options! {
     pub struct ClientListenerConfig {
         /// Maximum number of connections. Further connections are refused with a reason.
         connections_max: usize = [1024] in [1 ..],
-        /// Maximum number of concurrent requests per connection; further requests wait in the socket. 1 request is always allowed.
+        /// Maximum number of concurrent requests per connection; further requests wait in the socket. A single request is always allowed.
         requests_max: usize = [128] in [0 ..],
         /// Memory budget in bytes for all requests in flight; further requests wait in their sockets. Half is for requests over 64 KiB. A
         /// request reserves budget once it, or its first 64 KiB, has been received. 1 small and 1 large request are always allowed.

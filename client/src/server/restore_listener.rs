@@ -94,7 +94,7 @@ impl AsyncRead for BackupUpload {
     }
 }
 
-/// The lock that allows only 1 upload at a time.
+/// The lock that allows only a single upload at a time.
 type UploadLock = OwnedMutexGuard<()>;
 
 /// An admin connection on which a backup is about to be uploaded.

@@ -94,7 +94,7 @@ fn write<T: Serialize + DeserializeOwned + 'static>(state: T, out: &mut dyn Writ
     let refused = |error| refused(Ok(Some(mismatch)), error);
     let bytes = serde_json::to_vec(&state).map_err(|error| refused(Some(error)))?;
     let original = fingerprint(&state, Format::Json);
-    // Drop the original first, so that only 1 copy is in memory.
+    // Drop the original first, so that only a single copy is in memory.
     drop(state);
     let decoded = serde_json::from_slice::<T>(&bytes).map_err(|error| refused(Some(error)))?;
     if fingerprint(&decoded, Format::Json) != original {

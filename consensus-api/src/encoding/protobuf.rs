@@ -41,7 +41,7 @@ impl<T: Message + Default + 'static> Payload for Protobuf<T> {
 
 fn write<T: Message + Default>(state: T, out: &mut dyn Write) -> io::Result<()> {
     let bytes = Bytes::from(state.encode_to_vec());
-    // Drop the original first, so that only 1 copy is in memory.
+    // Drop the original first, so that only a single copy is in memory.
     drop(state);
     T::decode(bytes.clone()).map_err(|error| io::Error::other(explain::<T>(&error)))?;
     out.write_all(&bytes)

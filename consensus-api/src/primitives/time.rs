@@ -91,7 +91,7 @@ pub trait Clock: Send + Sync + 'static {
         None
     }
 
-    /// Creates a timer on the monotonic clock. Each replica's task creates 1 timer and reuses it.
+    /// Creates a timer on the monotonic clock. Each replica's task creates a single timer and reuses it.
     fn timer(&self) -> Box<dyn Timer>;
 }
 

@@ -161,8 +161,8 @@ pub fn check(bytes: &[u8]) -> Result<(Entry, usize), RecordError> {
 
 /// Returns whether `bytes` is a single record with a correct checksum, even if this version cannot interpret its content.
 pub fn is_whole(bytes: &[u8]) -> bool {
-    let stated = bytes.get(4..8);
-    bytes.len() >= HEADER_BYTES && stated == Some(&crc32c::crc32c(&bytes[CHECKSUMMED_FROM..]).to_le_bytes())
+    let stored = bytes.get(4..8);
+    bytes.len() >= HEADER_BYTES && stored == Some(&crc32c::crc32c(&bytes[CHECKSUMMED_FROM..]).to_le_bytes())
 }
 
 /// Reads a record's header. Returns the entry without its body, and the body's length. Does not verify the checksum, which needs the

@@ -38,7 +38,7 @@ pub struct Run<'a> {
     /// The length of the first entry's body.
     first_bytes: usize,
     /// The number of entries after the first entry.
-    further: u16,
+    delta_count: u16,
     /// The bytes after the first record's header.
     bodies: &'a [u8],
 }
@@ -52,19 +52,20 @@ pub fn encode<'a>(
     out: &mut impl BufMut,
 ) -> u16 {
     super::encode(first, out);
-    let (mut previous, mut further, mut bytes) = (first, 0, first.record_len());
+    let (mut previous, mut delta_count, mut bytes) = (first, 0, first.record_len());
     while let Some(next) = following.peek() {
         bytes += DELTA_HEADER_BYTES + next.body.len();
-        let Some(head) = delta_header(previous, next).filter(|_| bytes <= bytes_max && further < u16::MAX)
+        let Some(head) =
+            delta_header(previous, next).filter(|_| bytes <= bytes_max && delta_count < u16::MAX)
         else {
             break;
         };
         out.put_slice(&head);
         out.put_slice(&next.body);
-        (previous, further) = (next, further + 1);
+        (previous, delta_count) = (next, delta_count + 1);
         following.next();
     }
-    further
+    delta_count
 }
 
 /// Returns the delta header of `next` relative to `previous`, or `None` if `next` cannot join the run.
@@ -92,31 +93,31 @@ fn delta_header(previous: &Entry, next: &Entry) -> Option<[u8; DELTA_HEADER_BYTE
 }
 
 impl<'a> Run<'a> {
-    /// Parses the run in `bytes`, which has `further` entries after the first entry. Verifies the checksum only if the run has a single
+    /// Parses the run in `bytes`, which has `delta_count` entries after the first entry. Verifies the checksum only if the run has a single
     /// entry; [`each`](Self::each) verifies the checksums of a longer run.
     ///
     /// # Errors
     /// Returns a [`RecordError`] if the run is malformed.
     #[inline]
-    pub fn decode(bytes: &'a [u8], further: u16) -> Result<Self, RecordError> {
+    pub fn decode(bytes: &'a [u8], delta_count: u16) -> Result<Self, RecordError> {
         let (first, first_bytes) =
-            if further == 0 { super::check(bytes)? } else { super::decode_header(bytes)? };
-        if further > 0 && first.kind == EntryKind::Membership {
+            if delta_count == 0 { super::check(bytes)? } else { super::decode_header(bytes)? };
+        if delta_count > 0 && first.kind == EntryKind::Membership {
             return Err(CONTAINS_MEMBERSHIP);
         }
         let bodies = &bytes[HEADER_BYTES..];
-        let bytes_min = first_bytes + usize::from(further) * DELTA_HEADER_BYTES;
+        let bytes_min = first_bytes + usize::from(delta_count) * DELTA_HEADER_BYTES;
         if bodies.len() < bytes_min {
             return Err(TRUNCATED);
         }
-        if further == 0 && bodies.len() > bytes_min {
+        if delta_count == 0 && bodies.len() > bytes_min {
             return Err(TRAILING_BYTES);
         }
         // The largest index is reserved: it means "to the end".
-        if first.index.0.checked_add(u64::from(further) + 1).is_none() {
+        if first.index.0.checked_add(u64::from(delta_count) + 1).is_none() {
             return Err(INDEX_OVERFLOW);
         }
-        Ok(Self { first, first_bytes, further, bodies })
+        Ok(Self { first, first_bytes, delta_count, bodies })
     }
 
     /// Returns the first entry, without its body.
@@ -126,13 +127,13 @@ impl<'a> Run<'a> {
 
     /// Returns the index of the last entry.
     pub fn last(&self) -> Index {
-        Index(self.first.index.0 + u64::from(self.further))
+        Index(self.first.index.0 + u64::from(self.delta_count))
     }
 
     /// Returns the size of all entries as separate records.
     pub fn record_bytes(&self) -> usize {
-        let further = usize::from(self.further);
-        HEADER_BYTES * (further + 1) + self.bodies.len() - DELTA_HEADER_BYTES * further
+        let delta_count = usize::from(self.delta_count);
+        HEADER_BYTES * (delta_count + 1) + self.bodies.len() - DELTA_HEADER_BYTES * delta_count
     }
 
     /// Returns the first entry, with a copy of its body.
@@ -142,7 +143,7 @@ impl<'a> Run<'a> {
 
     /// Returns an iterator that decodes and verifies each entry, and ends after the first error. `body` converts a slice to an entry's body.
     pub fn each(self, body: impl Fn(&'a [u8]) -> Bytes) -> impl Iterator<Item = Result<Entry, RecordError>> {
-        let Self { first, first_bytes, mut further, mut bodies } = self;
+        let Self { first, first_bytes, mut delta_count, mut bodies } = self;
         let mut next = Some((first, first_bytes));
         std::iter::from_fn(move || {
             let (mut entry, bytes) = next.take()?;
@@ -155,9 +156,9 @@ impl<'a> Run<'a> {
                 return Some(Err(RecordError::Checksum { found, stated: entry.checksum }));
             }
             bodies = tail;
-            if further > 0 {
+            if delta_count > 0 {
                 let Some((head, tail)) = bodies.split_first_chunk() else { return Some(Err(TRUNCATED)) };
-                (further, bodies) = (further - 1, tail);
+                (delta_count, bodies) = (delta_count - 1, tail);
                 next = Some(decode_delta(&entry, *head));
             } else if !bodies.is_empty() {
                 return Some(Err(TRAILING_BYTES));

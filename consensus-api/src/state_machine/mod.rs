@@ -95,7 +95,7 @@ pub trait StateMachine: Send + 'static {
     }
 
     /// Applies the commands of an entry in order, and passes each response to `reply`. Override this method to benefit from batching, for
-    /// example with 1 transaction per entry. The default calls [`try_apply`](Self::try_apply) for each command.
+    /// example with a single transaction per entry. The default calls [`try_apply`](Self::try_apply) for each command.
     ///
     /// # Errors
     /// Returns a [`Failure`] if a command cannot be applied, or if `commands` yields a failure.

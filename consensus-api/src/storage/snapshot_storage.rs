@@ -10,7 +10,7 @@ pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = 1 << 20;
 
 /// The identity of a snapshot that another node sends.
 ///
-/// Equal values denote the same bytes, because a store holds 1 snapshot per mark. Snapshots of the same mark from different stores may
+/// Equal values denote the same bytes, because a store holds a single snapshot per mark. Snapshots of the same mark from different stores may
 /// differ.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[doc(alias("install snapshot", "transfer"))]

@@ -16,45 +16,45 @@ fn entry(index: u64, bytes: usize) -> Entry {
 
 fn encoded(entries: &[Entry], bytes_max: usize) -> (Vec<u8>, u16) {
     let (mut out, mut following) = (Vec::new(), entries[1..].iter().peekable());
-    let further = run::encode(&entries[0], &mut following, bytes_max, &mut out);
+    let delta_count = run::encode(&entries[0], &mut following, bytes_max, &mut out);
     assert_eq!(
         following.count(),
-        entries.len() - 1 - usize::from(further),
+        entries.len() - 1 - usize::from(delta_count),
         "entries that do not fit stay in the iterator"
     );
-    (out, further)
+    (out, delta_count)
 }
 
-fn decoded(bytes: &[u8], further: u16) -> Result<Vec<Entry>, RecordError> {
-    Run::decode(bytes, further)?.each(Bytes::copy_from_slice).collect()
+fn decoded(bytes: &[u8], delta_count: u16) -> Result<Vec<Entry>, RecordError> {
+    Run::decode(bytes, delta_count)?.each(Bytes::copy_from_slice).collect()
 }
 
 #[test]
 fn run_round_trips_up_to_byte_limit() {
     let entries = [entry(5, 20), entry(6, 0), entry(7, 300), entry(8, 1)];
-    let (bytes, further) = encoded(&entries, usize::MAX);
-    assert_eq!((bytes.len(), further), (HEADER_BYTES + 3 * 12 + 321, 3));
-    assert_eq!(decoded(&bytes, further).as_deref(), Ok(&entries[..]));
-    let (fewer, further) = encoded(&entries, bytes.len() - 1);
-    assert_eq!(decoded(&fewer, further).as_deref(), Ok(&entries[..3]));
+    let (bytes, delta_count) = encoded(&entries, usize::MAX);
+    assert_eq!((bytes.len(), delta_count), (HEADER_BYTES + 3 * 12 + 321, 3));
+    assert_eq!(decoded(&bytes, delta_count).as_deref(), Ok(&entries[..]));
+    let (fewer, delta_count) = encoded(&entries, bytes.len() - 1);
+    assert_eq!(decoded(&fewer, delta_count).as_deref(), Ok(&entries[..3]));
     // The first entry is always encoded, as an ordinary record.
-    let (first, further) = encoded(&entries, 0);
-    assert_eq!((first.len(), further), (entries[0].record_len(), 0));
+    let (first, delta_count) = encoded(&entries, 0);
+    assert_eq!((first.len(), delta_count), (entries[0].record_len(), 0));
     assert_eq!(decoded(&first, 0).as_deref(), Ok(&entries[..1]));
 }
 
 #[test]
 fn bit_flip_in_run_never_changes_proposed_content() {
     let entries = [entry(5, 20), entry(6, 3)];
-    let (bytes, further) = encoded(&entries, usize::MAX);
+    let (bytes, delta_count) = encoded(&entries, usize::MAX);
     let fixed = |entry: &Entry| (entry.checksum, entry.body.clone(), entry.proposal, entry.time);
     for bit in 0..bytes.len() * 8 {
         let mut damaged = bytes.clone();
         damaged[bit / 8] ^= 1 << (bit % 8);
         // The transport or storage that holds the run covers generation and index.
         let is_covered = !(8..32).contains(&(bit / 8));
-        assert_eq!(run::check(&damaged, further).is_err(), is_covered, "bit {bit}");
-        if let Ok(read) = decoded(&damaged, further) {
+        assert_eq!(run::check(&damaged, delta_count).is_err(), is_covered, "bit {bit}");
+        if let Ok(read) = decoded(&damaged, delta_count) {
             assert!(!is_covered, "bit {bit} flipped without detection");
             assert!(read.iter().map(fixed).eq(entries.iter().map(fixed)));
         }
@@ -66,19 +66,19 @@ fn check_verifies_runs_even_of_unknown_kind() {
     let entries_upto =
         |count: u64| (1..=count).map(|index| entry(index, index as usize % 30)).collect::<Vec<_>>();
     for entries in [entries_upto(1), entries_upto(63), entries_upto(64), entries_upto(200)] {
-        let (mut bytes, further) = encoded(&entries, usize::MAX);
+        let (mut bytes, delta_count) = encoded(&entries, usize::MAX);
         let mut joint = Joint::default();
         entries.iter().for_each(|entry| joint.push(entry.checksum));
-        assert_eq!(run::check(&bytes, further), Ok(joint.get()));
-        assert!(run::check(&bytes, further + 1).is_err());
-        assert!(run::check(&bytes[..bytes.len() - 1], further).is_err());
+        assert_eq!(run::check(&bytes, delta_count), Ok(joint.get()));
+        assert!(run::check(&bytes, delta_count + 1).is_err());
+        assert!(run::check(&bytes[..bytes.len() - 1], delta_count).is_err());
         bytes.push(0);
-        assert!(run::check(&bytes, further).is_err());
+        assert!(run::check(&bytes, delta_count).is_err());
     }
     let checksums: Vec<u8> =
         entries_upto(200).iter().flat_map(|entry| entry.checksum.to_le_bytes()).collect();
-    let (bytes, further) = encoded(&entries_upto(200), usize::MAX);
-    assert_eq!(run::check(&bytes, further), Ok(crc32c::crc32c(&checksums)));
+    let (bytes, delta_count) = encoded(&entries_upto(200), usize::MAX);
+    assert_eq!(run::check(&bytes, delta_count), Ok(crc32c::crc32c(&checksums)));
     // An entry of an unknown kind does not decode, but its checksum can still be verified.
     let (mut newer, _) = encoded(&entries_upto(1), usize::MAX);
     newer[32] = 99;
@@ -91,7 +91,7 @@ fn check_verifies_runs_even_of_unknown_kind() {
 #[test]
 fn decode_malformed_run_reports_reason() {
     let (bytes, _) = encoded(&[entry(1, 20), entry(2, 20), entry(3, 20)], usize::MAX);
-    let refused = |bytes: &[u8], further| decoded(bytes, further).unwrap_err().to_string();
+    let refused = |bytes: &[u8], delta_count| decoded(bytes, delta_count).unwrap_err().to_string();
     let (shorter, longer) = (
         "entries that follow each other are cut short",
         "entries that follow each other have bytes left over behind them",

@@ -85,7 +85,7 @@ async fn unreachable_nodes(admin: &AdminClient) -> Vec<NodeId> {
     peers.filter(|peer| peer.reach == ConnectionState::Closed).map(|peer| peer.peer).collect()
 }
 
-/// Returns a warning to confirm if the removal is forced, or if afterwards 1 more failure would make the cluster unavailable.
+/// Returns a warning to confirm if the removal is forced, or if afterwards another failure would make the cluster unavailable.
 fn removal_warning(
     members: &Membership,
     id: NodeId,

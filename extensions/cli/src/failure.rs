@@ -24,7 +24,7 @@ impl Failure {
         Self { text: error.to_string(), may_have_happened: error.may_have_happened() }
     }
 
-    /// Prints the failure to standard error, as 1 line of JSON or as text.
+    /// Prints the failure to standard error, as a single line of JSON or as text.
     pub(crate) fn report(&self, is_json: bool) {
         if is_json {
             eprintln!("{}", json!({ "error": self.text, "may_have_happened": self.may_have_happened }));

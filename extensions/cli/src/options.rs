@@ -13,7 +13,7 @@ use crate::credentials::Credentials;
 #[derive(Parser, Debug)]
 #[command(name = "quorate", version, max_term_width = 100)]
 pub(crate) struct Options {
-    /// The client ports of some nodes, separated by commas. Changes need only 1 reachable node; list all nodes to see the status of
+    /// The client ports of some nodes, separated by commas. Changes need only a single reachable node; list all nodes to see the status of
     /// each
     #[arg(
         short,

@@ -18,7 +18,7 @@ use crate::text::{number, printable, table};
 /// Maximum number of warnings shown.
 const WARNINGS_MAX: usize = 5;
 
-/// The result of querying 1 endpoint.
+/// The result of querying an endpoint.
 pub(crate) struct NodeReport<'a> {
     endpoint: &'a str,
     status: Result<Status, Error>,

@@ -17,7 +17,7 @@ use crate::run::{create_data_directory, save_origin};
 /// Temporary file with the snapshot in quorate's backup format. Going through a file avoids holding the state in memory twice.
 const BACKUP: &str = "restoring";
 
-/// Creates and fills the data directory of 1 member of the new cluster.
+/// Creates and fills the data directory of a member of the new cluster.
 ///
 /// # Errors
 /// A message that describes the fault in the snapshot or the flags. No new directory is left behind.

@@ -1,4 +1,4 @@
-//! Runs 1 member until a signal stops it.
+//! Runs a member until a signal stops it.
 
 use std::fmt::Display;
 use std::fs::{self, DirBuilder, File};
@@ -27,7 +27,7 @@ const TLS_RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// The file in the data directory that stores the member's [`Origin`].
 const ORIGIN: &str = "origin.json";
 
-/// Runs 1 member until SIGTERM or SIGINT.
+/// Runs a member until SIGTERM or SIGINT.
 ///
 /// # Errors
 /// A message that says why the member could not start, or why it stopped.

@@ -36,13 +36,14 @@ mod tests {
     #[test]
     fn remedies_in_library_messages_become_cli_options() {
         let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-        let source = |name| fs::read_to_string(directory.join(name)).expect("the source is there");
-        let message = source("storage-file/src/format/copy_guard.rs")
+        let source = |name| fs::read_to_string(directory.join(name)).expect("the source file is readable");
+        // Search the source files that contain the messages, so that rewording a message fails this test.
+        let library_sources = source("storage-file/src/format/copy_guard.rs")
             + &source("storage-file/src/format/segment.rs")
             + &source("client/src/server/listener.rs")
             + &source("extensions/status-page/src/server.rs");
         for (code, option) in REMEDIES {
-            assert!(message.contains(code), "no library message contains {code}");
+            assert!(library_sources.contains(code), "no library message contains {code}");
             assert_eq!(with_cli_remedies(format!("{code}, and go on")), format!("{option}, and go on"));
         }
     }

@@ -101,7 +101,7 @@ async fn accept(listener: TcpListener, responder: Arc<Responder>) {
     }
 }
 
-/// Serves 1 request. A client that sends or reads too slowly is disconnected.
+/// Serves a request. A client that sends or reads too slowly is disconnected.
 async fn serve(stream: TcpStream, responder: Arc<Responder>) {
     let (connection_max, bytes_max) =
         (responder.config().connection_max, responder.config().request_bytes_max);

@@ -134,19 +134,19 @@ impl Table {
         self.coordinator.read(&checked_keys(keys)?, self.coordinator.deadline()).await
     }
 
-    /// Reads `keys` at the timestamp `moment`. The result is the same on every host and at any time.
+    /// Reads `keys` at `timestamp`. The result is the same on every host and at any time.
     ///
-    /// The nearest replicas serve the read locally if their clocks have passed `moment`. Otherwise the read appends an entry in each
-    /// partition, after which nothing commits at or before `moment`. With the clock-bound wait, a future `moment` is awaited first.
+    /// The nearest replicas serve the read locally if their clocks have passed `timestamp`. Otherwise the read appends an entry in each
+    /// partition, after which nothing commits at or before `timestamp`. With the clock-bound wait, a future `timestamp` is awaited first.
     ///
     /// # Errors
-    /// As [`read`](Self::read); [`Error::Collected`] if `moment` is too old, [`Error::ClockAhead`] if it is too far in the future.
+    /// As [`read`](Self::read); [`Error::Collected`] if `timestamp` is too old, [`Error::ClockAhead`] if it is too far in the future.
     pub async fn read_at(
         &self,
-        moment: HybridTime,
+        timestamp: HybridTime,
         keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
     ) -> Result<View, Error> {
-        self.coordinator.read_at(moment, &checked_keys(keys)?, self.coordinator.deadline()).await
+        self.coordinator.read_at(timestamp, &checked_keys(keys)?, self.coordinator.deadline()).await
     }
 
     /// Returns this host's hybrid time, which is at least the timestamp of every commit that this table has made or seen. Send it with a

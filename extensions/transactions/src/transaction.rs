@@ -95,7 +95,7 @@ impl Transaction {
             Access { read: Some(_), .. } => return Ok(self.values[position].clone()),
             _ => {}
         }
-        let version = self.coordinator.newest(key, self.freshness, self.deadline).await?;
+        let version = self.coordinator.read_newest(key, self.freshness, self.deadline).await?;
         self.accesses[position].read = Some(version.time);
         self.values.resize(self.accesses.len(), None);
         self.values[position].clone_from(&version.value);

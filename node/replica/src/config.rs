@@ -6,7 +6,7 @@ use consensus_api::{FlowLimits, OptionError, SessionOp, StartError, Timing, opti
 
 /// Bytes of a frame that are reserved for the message header and the entry header.
 pub const FRAME_OVERHEAD_BYTES: usize = 1024;
-/// Smallest frame size that a transport must support. A snapshot is sent in chunks of 1 frame, so smaller frames would be too slow.
+/// Smallest frame size that a transport must support. A snapshot is sent with a chunk per frame, so smaller frames would be too slow.
 const FRAME_BYTES_MIN: usize = 64 << 10;
 
 /// The place where the state machine runs.

@@ -29,7 +29,7 @@ impl PermitIssuer {
 }
 
 impl Permit {
-    /// Moves the bytes of all `permits` into 1 permit, so that a single access to the budget releases them.
+    /// Moves the bytes of all `permits` into a single permit, so that a single access to the budget releases them.
     pub(crate) fn merged<'a>(mut permits: impl Iterator<Item = &'a mut Self>) -> Option<Self> {
         let first = permits.next()?;
         let others: usize = permits.map(|permit| mem::take(&mut permit.bytes)).sum();

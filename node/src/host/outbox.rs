@@ -27,7 +27,7 @@ pub(crate) struct Outbox {
     pub(crate) is_unreachable: bool,
 }
 
-/// The bundles of 1 lane: the finished bundles, and the bundle that is being filled.
+/// The bundles of a lane: the finished bundles, and the bundle that is being filled.
 #[derive(Default, Debug)]
 struct Bundles {
     closed: VecDeque<Frame>,

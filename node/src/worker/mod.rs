@@ -166,7 +166,7 @@ impl<S: StateMachine> Worker<S> {
         self.placement.check_may_block(self.applier.machine());
     }
 
-    /// Executes 1 item of work, and responds to the clients of an entry.
+    /// Executes an item of work, and responds to the clients of an entry.
     fn apply(&mut self, work: ApplyWorkOf<S>) -> Result<(), Failure> {
         match work {
             ApplyWork::Entry { entry, mut tickets } => {

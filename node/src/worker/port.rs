@@ -226,7 +226,7 @@ impl<S: StateMachine> WorkerPort<S> {
     }
 }
 
-/// Runs `works` as 1 job on the pool, which then returns the worker.
+/// Runs `works` as a single job on the pool, which then returns the worker.
 fn run_on_pool<S: StateMachine>(
     pools: &Pools,
     mut worker: Box<Worker<S>>,

@@ -311,7 +311,7 @@ fn pending_read_completes_when_quorum_shrinks() {
     cluster.read(1, 1);
     cluster.drop_all();
     let change = cluster.change(1, &[1], &[]);
-    // 3 and 4 acknowledge entries, but nothing that confirms the read comes from 4.
+    // Nodes 3 and 4 acknowledge entries, but nothing that confirms the read comes from node 4.
     cluster.run_without(Duration::from_millis(60), &[4]);
     assert!(cluster.is_completed(1, change), "{:?}", cluster.outcomes(1, change));
     assert!(matches!(cluster.answer(1, 1), Some(Ok(_))));

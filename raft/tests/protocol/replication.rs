@@ -101,7 +101,7 @@ fn heartbeats_bypass_full_window_and_disk_reads() {
     assert!(!cluster.take(is_heartbeat).is_empty(), "entries are being read from disk");
 }
 
-/// Entries that must be read from disk are requested again once they are loaded, with 1 request at a time.
+/// Entries that must be read from disk are requested again once they are loaded, with a single request at a time.
 #[test]
 fn uncached_entries_are_sent_once_loaded() {
     let mut cluster = Cluster::led(2);

@@ -389,11 +389,11 @@ fn split_header(bytes: &[u8], seed: Seed) -> Result<(Header, &[u8]), String> {
     Ok((header, payload))
 }
 
-fn compare_checksums(found: u32, stated: u32, what: impl Fn() -> String) -> Result<(), String> {
-    if found == stated {
+fn compare_checksums(found: u32, stored: u32, what: impl Fn() -> String) -> Result<(), String> {
+    if found == stored {
         return Ok(());
     }
-    Err(format!("{} checksum {found:08x} instead of {stated:08x}", what()))
+    Err(format!("{} checksum {found:08x} instead of {stored:08x}", what()))
 }
 
 const TOO_LONG: &str = "an operation is longer than its kind allows";

@@ -166,8 +166,8 @@ impl<'a> Scan<'a> {
     /// Returns the oldest segment that must exist, according to this segment.
     pub(crate) fn oldest_needed(&self) -> u64 {
         let SegmentHeader { seq, oldest_needed, .. } = self.segment.header;
-        let stated = self.segments_needed.checked_sub(1).map(|back| seq.saturating_sub(back.into()));
-        stated.map_or(oldest_needed, |stated| stated.max(oldest_needed))
+        let from_batches = self.segments_needed.checked_sub(1).map(|back| seq.saturating_sub(back.into()));
+        from_batches.map_or(oldest_needed, |from_batches| from_batches.max(oldest_needed))
     }
 
     /// Returns header and body of the invalid batch at the current offset, if the header is valid and has the expected number.

@@ -238,8 +238,8 @@ fn read_block(file: &dyn File, at: u64, salt: u64, number: u64, len: usize) -> i
     let mut block = vec![0; BLOCK_HEADER_BYTES + len];
     file.read_at(&mut block, at)?;
     let mut block = Bytes::from(block);
-    let (stated_len, stated) = (block.get_u32_le() as usize, block.get_u32_le());
-    Ok(Some(block).filter(|block| stated_len == len && stated == checksum(salt, number, block)))
+    let (stored_len, stored) = (block.get_u32_le() as usize, block.get_u32_le());
+    Ok(Some(block).filter(|block| stored_len == len && stored == checksum(salt, number, block)))
 }
 
 fn damaged(file: PathBuf, offset: u64, problem: &str) -> StorageError {
@@ -255,10 +255,10 @@ fn damaged(file: PathBuf, offset: u64, problem: &str) -> StorageError {
 fn decode_header(bytes: &[u8]) -> Option<Result<(SnapshotMark, u64, u64), u32>> {
     let mut from = bytes.strip_prefix(&MAGIC)?;
     let version = from.try_get_u32_le().ok()?;
-    let stated = from.try_get_u32_le().ok()?;
+    let stored = from.try_get_u32_le().ok()?;
     let membership_bytes = from.try_get_u32_le().ok()? as usize;
     let start = HEADER_BYTES.checked_add(membership_bytes)?;
-    if stated != checksum(0, version.into(), bytes.get(16..start)?) {
+    if stored != checksum(0, version.into(), bytes.get(16..start)?) {
         return None;
     }
     if version > FORMAT_VERSION || from.get_u32_le() as usize != BLOCK_BYTES {
@@ -276,8 +276,8 @@ fn decode_footer(bytes: &[u8], salt: u64) -> Option<u64> {
     let mut from = bytes.strip_prefix(&END_MAGIC)?;
     let len = from.try_get_u64_le().ok()?;
     from.try_get_u32_le().ok()?;
-    let stated = from.try_get_u32_le().ok()?;
-    (stated == checksum(salt, u64::MAX, &bytes[..FOOTER_BYTES - 4])).then_some(len)
+    let stored = from.try_get_u32_le().ok()?;
+    (stored == checksum(salt, u64::MAX, &bytes[..FOOTER_BYTES - 4])).then_some(len)
 }
 
 /// Returns the end offset of the blocks that hold `len` bytes and begin at `start`.

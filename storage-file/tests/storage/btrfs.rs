@@ -8,7 +8,7 @@ use consensus_api::StorageError;
 use quorate_storage_file::RecoveryMode;
 use tempfile::TempDir;
 
-use crate::validation::attach;
+use crate::validation::open_and_append;
 
 /// A mounted btrfs image, unmounted on drop.
 struct Btrfs(TempDir);
@@ -51,15 +51,16 @@ fn btrfs_rollback_is_rejected() {
         eprintln!("skipped: no btrfs can be mounted here");
         return;
     };
-    let [live, snapshot, replaced] = ["now", "before", "gone"].map(|name| btrfs.path().join(name));
+    let [live, snapshot, replaced] = ["live", "snapshot", "replaced"].map(|name| btrfs.path().join(name));
     assert!(run("btrfs", &["subvolume", "create", &text(&live)]));
     let log = live.join("log");
-    attach(&log, RecoveryMode::Strict).unwrap();
+    open_and_append(&log, RecoveryMode::Strict).unwrap();
     assert!(run("btrfs", &["subvolume", "snapshot", &text(&live), &text(&snapshot)]));
-    attach(&log, RecoveryMode::Strict).unwrap();
+    open_and_append(&log, RecoveryMode::Strict).unwrap();
 
+    // Roll back: replace the subvolume with its snapshot, which lacks the second entry.
     rename(&live, replaced).unwrap();
     rename(snapshot, live).unwrap();
-    let refused = attach(&log, RecoveryMode::Strict).unwrap_err();
+    let refused = open_and_append(&log, RecoveryMode::Strict).unwrap_err();
     assert!(matches!(refused, StorageError::Foreign { field: "volume", .. }), "{refused}");
 }

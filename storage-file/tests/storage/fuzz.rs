@@ -200,12 +200,12 @@ pub(crate) fn fix_checksums(bytes: &mut [u8]) {
     put_crc(bytes, 12, &[&copy[..12], &copy[16..]]);
     let (salt, mut at, mut prev) = (copy[40..48].to_vec(), 4096, bytes[12..16].to_vec());
     while matches!(bytes.get(at..at + 4), Some(b"QBAT" | b"QEND")) {
-        let end = at + 48 + number(bytes, at + 8);
+        let end = at + batch_header::BYTES + number(bytes, at + batch_header::LENGTH_AT);
         if end > bytes.len() {
             return;
         }
-        let (mut operation, mut headers) = (at + 48, Vec::new());
-        for _ in 0..number(bytes, at + 12) {
+        let (mut operation, mut headers) = (at + batch_header::BYTES, Vec::new());
+        for _ in 0..number(bytes, at + batch_header::OP_COUNT_AT) {
             let len = number(bytes, operation + 4);
             let payload = operation + 16;
             if payload + len > end {
@@ -213,6 +213,7 @@ pub(crate) fn fix_checksums(bytes: &mut [u8]) {
             }
             let is_alone = bytes[operation + 2..operation + 4] == [0, 0];
             if bytes[operation] == 1 && len >= 72 && is_alone {
+                // The checksum of a record is at offset 4, and covers the bytes from offset 32 on.
                 let copy = bytes[payload + 32..payload + len].to_vec();
                 put_crc(bytes, payload + 4, &[&copy]);
             }
@@ -229,11 +230,11 @@ pub(crate) fn fix_checksums(bytes: &mut [u8]) {
             headers.extend_from_slice(&bytes[operation..payload]);
             operation = (payload + len).next_multiple_of(8);
         }
-        put_crc(bytes, at + 16, &[&headers]);
-        bytes[at + 40..at + 44].copy_from_slice(&prev);
-        let copy = bytes[at + 8..at + 48].to_vec();
-        put_crc(bytes, at + 4, &[&salt, &(at as u64).to_le_bytes(), &copy]);
-        prev = bytes[at + 4..at + 8].to_vec();
+        put_crc(bytes, at + batch_header::OPS_CHECKSUM_AT, &[&headers]);
+        bytes[at + batch_header::PREVIOUS_CHECKSUM_AT..][..4].copy_from_slice(&prev);
+        let copy = bytes[at + batch_header::LENGTH_AT..at + batch_header::BYTES].to_vec();
+        put_crc(bytes, at + batch_header::CHECKSUM_AT, &[&salt, &(at as u64).to_le_bytes(), &copy]);
+        prev = bytes[at + batch_header::CHECKSUM_AT..][..4].to_vec();
         at = end;
     }
 }

@@ -23,6 +23,31 @@ use testkit::conformance::Model;
 /// Path of the log under test on the simulated disk.
 pub(crate) const DIRECTORY: &str = "/node-1";
 
+/// Offsets of fields in a batch header, as specified in `docs/log-format.md`.
+pub(crate) mod batch_header {
+    pub(crate) const CHECKSUM_AT: usize = 4;
+    /// The length of the batch after its header.
+    pub(crate) const LENGTH_AT: usize = 8;
+    pub(crate) const OP_COUNT_AT: usize = 12;
+    /// The checksum of the operation headers.
+    pub(crate) const OPS_CHECKSUM_AT: usize = 16;
+    /// The checksum of the previous batch, or of the segment header for the first batch.
+    pub(crate) const PREVIOUS_CHECKSUM_AT: usize = 40;
+    /// The size of the header.
+    pub(crate) const BYTES: usize = 48;
+}
+
+/// Offsets of fields in a segment header, as specified in `docs/log-format.md`.
+pub(crate) mod segment_header {
+    pub(crate) const WRITER_VERSION_AT: usize = 8;
+    pub(crate) const READER_VERSION_AT: usize = 10;
+    pub(crate) const CHECKSUM_AT: usize = 12;
+    /// The second copy of the header's fields.
+    pub(crate) const COPY_AT: usize = 2048;
+    /// The size of the header, and so the offset of the first batch.
+    pub(crate) const BYTES: usize = 4096;
+}
+
 pub(crate) fn identity() -> Identity {
     Identity {
         cluster: ClusterName::new("test").unwrap(),

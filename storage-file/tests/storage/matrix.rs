@@ -1,6 +1,6 @@
-//! The durability matrix: damages a log of a few segments at every byte. Each acknowledged batch that a later batch or end marker
-//! confirms is either intact, or the log is rejected with the file's name. Every case runs on new files and on recycled files with stale
-//! data.
+//! The durability matrix: damages a log of a few segments at every byte. A batch is *confirmed* if a later batch, or the end marker
+//! of a clean shutdown, proves that it was durable. Recovery must either return every confirmed batch, or reject the log and name a file.
+//! Only an unconfirmed last batch may be truncated, with a warning. Every case runs on new files and on recycled files with stale data.
 //!
 //! `QUORATE_MATRIX=full` flips each of the 8 bits of every byte instead of 1 bit.
 
@@ -22,7 +22,7 @@ struct Tally {
 }
 
 /// An intact log to damage, and the batches written to it.
-struct Subject {
+struct IntactLog {
     disk: SimulatedDisk,
     batches: Vec<Batch>,
     /// Number of batches that a later batch or end marker confirms as durable.
@@ -72,7 +72,7 @@ fn fill_last_and_close(disk: &SimulatedDisk, mut log: FileLog, batches: &mut Vec
     assert_eq!(segments(disk), before, "the batches and the end marker must fit into one segment");
 }
 
-impl Subject {
+impl IntactLog {
     /// Writes several segments, all full but the last. If `is_closed` is set, the log is closed cleanly. Otherwise the process is killed
     /// right after the last batch is acknowledged.
     fn new(files: Files, is_closed: bool) -> Self {
@@ -94,9 +94,10 @@ impl Subject {
         write_until_segments(&disk, &mut log, &mut batches, 5, &mut prng);
         let segments = segments(&disk);
         let last = disk.bytes(&segments[segments.len() - 2]).unwrap();
-        let has_leftovers =
+        // The last quarter of the last written segment is unused: zeros in a new file, stale data in a recycled file.
+        let has_stale_data =
             last.rchunks(last.len() / 4).next().is_some_and(|end| end.iter().any(|byte| *byte != 0));
-        assert_eq!(has_leftovers, files == Files::Recycled);
+        assert_eq!(has_stale_data, files == Files::Recycled);
         let mut confirmed = batches.len();
         if is_closed {
             fill_last_and_close(&disk, log, &mut batches);
@@ -135,14 +136,14 @@ impl Subject {
 
 /// Applies the damage `how` at every `step`-th byte of each segment, and counts the outcomes.
 fn damage_everywhere(files: Files, is_closed: bool, step: usize, how: impl Fn(&mut Vec<u8>, usize)) -> Tally {
-    let subject = Subject::new(files, is_closed);
+    let intact_log = IntactLog::new(files, is_closed);
     let mut tally = Tally::default();
     // Skip the last file, which is preallocated and holds no data.
-    let spare = segments(&subject.disk).len() - 1;
-    for path in &segments(&subject.disk)[..spare] {
-        let len = subject.disk.bytes(path).unwrap().len();
+    let spare = segments(&intact_log.disk).len() - 1;
+    for path in &segments(&intact_log.disk)[..spare] {
+        let len = intact_log.disk.bytes(path).unwrap().len();
         for at in (0..len).step_by(step) {
-            subject.damage(path, |bytes| how(bytes, at), &mut tally);
+            intact_log.damage(path, |bytes| how(bytes, at), &mut tally);
         }
     }
     tally
@@ -214,29 +215,35 @@ fn possible_torn_tail_in_recycled_file_is_reported() {
     for (is_closed, message) in
         [(true, None), (false, Some("was not shut down cleanly; its log ends at entry"))]
     {
-        let subject = Subject::new(Files::Recycled, is_closed);
-        let (log, recovered) = open(&subject.disk, inline_config()).unwrap();
-        check(&log, &recovered, &subject.batches, subject.batches.len()).unwrap();
+        let intact_log = IntactLog::new(Files::Recycled, is_closed);
+        let (log, recovered) = open(&intact_log.disk, inline_config()).unwrap();
+        check(&log, &recovered, &intact_log.batches, intact_log.batches.len()).unwrap();
         let notes = recovered.notes;
         assert_eq!(notes.len(), usize::from(message.is_some()), "{notes:?}");
         assert!(message.is_none_or(|message| notes[0].contains(message)), "{notes:?}");
     }
     // A batch with an intact header is reported as torn.
-    let subject = Subject::new(Files::Recycled, false);
-    let segments = segments(&subject.disk);
+    let intact_log = IntactLog::new(Files::Recycled, false);
+    let segments = segments(&intact_log.disk);
     let last = &segments[segments.len() - 2];
-    subject.disk.damage(last, |bytes| {
-        let headers = (4096..bytes.len() - 48).step_by(8).filter(|at| bytes[*at..at + 4] == *b"QBAT");
-        let first = bytes.get(12..16).unwrap().to_vec();
+    intact_log.disk.damage(last, |bytes| {
+        let headers = (segment_header::BYTES..bytes.len() - batch_header::BYTES)
+            .step_by(8)
+            .filter(|at| bytes[*at..at + 4] == *b"QBAT");
+        // Follow the chain of checksums from the segment header, which skips stale batches.
+        let first = bytes[segment_header::CHECKSUM_AT..][..4].to_vec();
         let current_batches = headers.into_iter().scan(first, |prev, at| {
-            let follows = bytes[at + 40..at + 44] == prev[..];
-            *prev = if follows { bytes[at + 4..at + 8].to_vec() } else { prev.clone() };
+            let follows = bytes[at + batch_header::PREVIOUS_CHECKSUM_AT..][..4] == prev[..];
+            *prev =
+                if follows { bytes[at + batch_header::CHECKSUM_AT..][..4].to_vec() } else { prev.clone() };
             Some(follows.then_some(at))
         });
         // Skip the very last batch, which only pads a sector.
-        let last = current_batches.flatten().filter(|at| bytes[at + 12] > 0).last().unwrap();
-        bytes[last + 48 + 4] ^= 1;
+        let last =
+            current_batches.flatten().filter(|at| bytes[at + batch_header::OP_COUNT_AT] > 0).last().unwrap();
+        // Damage the length field of the batch's first operation.
+        bytes[last + batch_header::BYTES + 4] ^= 1;
     });
-    let (_, recovered) = open(&subject.disk, inline_config()).unwrap();
+    let (_, recovered) = open(&intact_log.disk, inline_config()).unwrap();
     assert!(recovered.notes[0].contains("was being written when the node stopped"), "{:?}", recovered.notes);
 }

@@ -92,10 +92,11 @@ fn creation_interrupted_by_power_loss_starts_over() {
 fn version_error(writer: u8, reader: u8) -> StorageError {
     let (disk, _) = new_log(7, inline_config());
     disk.damage(segment(2), |bytes| {
-        for at in [0, 2048] {
-            (bytes[at + 8], bytes[at + 10]) = (writer, reader);
+        for at in [0, segment_header::COPY_AT] {
+            bytes[at + segment_header::WRITER_VERSION_AT] = writer;
+            bytes[at + segment_header::READER_VERSION_AT] = reader;
             let header = bytes[at..at + 88].to_vec();
-            put_crc(bytes, at + 12, &[&header[..12], &header[16..]]);
+            put_crc(bytes, at + segment_header::CHECKSUM_AT, &[&header[..12], &header[16..]]);
         }
     });
     open(&disk, inline_config()).unwrap_err()

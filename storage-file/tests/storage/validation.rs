@@ -11,8 +11,8 @@ use quorate_storage_file::{FileLog, FileLogConfig, RecoveryMode};
 use crate::harness::*;
 use crate::snapshots;
 
-fn with_mode(confirmed: RecoveryMode) -> FileLogConfig {
-    inline_config().confirmed(confirmed)
+fn with_mode(mode: RecoveryMode) -> FileLogConfig {
+    inline_config().confirmed(mode)
 }
 
 /// Returns a log of several segments with damage in a middle segment, and the log's store ID.
@@ -27,6 +27,7 @@ fn damaged_after(seed: u64, before: impl FnOnce(&FileLog)) -> (SimulatedDisk, St
     write_entries(&mut log, 1..=40, 500);
     before(&log);
     drop(log);
+    // Offset 5300 is in the entry body of the segment's second batch.
     disk.damage(segment(4), |bytes| bytes[5300] ^= 1);
     (disk, recovered.store)
 }
@@ -54,11 +55,12 @@ fn damaged_log_is_replaced_only_with_quarantine() {
     write(&mut log, 1, put([entry(1, 9, 10)]));
     drop(log);
     // `Quarantine` does not affect an intact log, and `is_substitute` persists without that mode.
-    for confirmed in [RecoveryMode::Quarantine, RecoveryMode::Strict] {
-        let (_, again) = open(&disk, with_mode(confirmed)).unwrap();
+    for mode in [RecoveryMode::Quarantine, RecoveryMode::Strict] {
+        let (_, again) = open(&disk, with_mode(mode)).unwrap();
         assert_eq!((again.store, again.outline.last()), (recovered.store, consensus_api::Index(1)));
         assert!(again.is_substitute);
     }
+    // Offset 4100 is the checksum of the segment's first batch.
     disk.damage(segment(2), |bytes| bytes[4100] ^= 1);
     assert_ne!(open(&disk, with_mode(RecoveryMode::Quarantine)).unwrap().1.store, recovered.store);
 }
@@ -77,8 +79,8 @@ fn quarantine_interrupted_by_power_loss_keeps_all_segments() {
     }
 }
 
-/// The power fails while the replacement log is being created. That log is set aside too, and its segment 1 has the same name as a file
-/// that an operator put there.
+/// A stray file has the name of segment 1, and is set aside with the damaged log. If the power fails while the replacement log is being
+/// created, the next quarantine sets aside another segment 1, which must not overwrite the stray file.
 #[test]
 fn repeated_quarantine_does_not_overwrite_aside_files() {
     for power_off_at in 1..60 {
@@ -114,12 +116,15 @@ fn assert_fully_set_aside(power_off_at: u64, disk: SimulatedDisk, store: StoreId
 
 #[test]
 fn unsafe_truncate_keeps_prefix_and_warns() {
+    // The offsets hit the segment header, the first batch's header, the second batch's record header and the third batch's operation header.
     for offset in [50, 4100, 5200, 6200] {
         let (disk, store) = damaged(2);
         disk.damage(segment(4), |bytes| {
             bytes[offset] ^= 1;
-            // Damage both copies of the segment header.
-            bytes[offset % 2048 + 2048] ^= u8::from(offset < 4096);
+            // The segment header is stored twice, so damage its copy too.
+            if offset < segment_header::BYTES {
+                bytes[offset + segment_header::COPY_AT] ^= 1;
+            }
         });
         assert!(matches!(open(&disk, inline_config()), Err(StorageError::Corrupt { .. })));
         let (log, recovered) = open(&disk, with_mode(RecoveryMode::UnsafeTruncate(store))).unwrap();
@@ -150,8 +155,8 @@ fn unsafe_truncate_resumes_after_power_loss() {
 }
 
 /// Opens the log at `path` with a recovery mode, appends an entry, and closes the log.
-pub(crate) fn attach(path: &Path, confirmed: RecoveryMode) -> Result<Recovered, StorageError> {
-    let (mut log, recovered) = open_at(path, with_mode(confirmed))?;
+pub(crate) fn open_and_append(path: &Path, mode: RecoveryMode) -> Result<Recovered, StorageError> {
+    let (mut log, recovered) = open_at(path, with_mode(mode))?;
     write(&mut log, 1, put([entry(recovered.outline.last().0 + 1, 1, 50)]));
     Ok(recovered)
 }
@@ -160,18 +165,18 @@ pub(crate) fn attach(path: &Path, confirmed: RecoveryMode) -> Result<Recovered, 
 fn copied_directory_is_rejected_unless_accepted() {
     let dir = tempfile::tempdir().unwrap();
     let (original, copied) = (dir.path().join("a"), dir.path().join("b"));
-    attach(&original, RecoveryMode::Strict).unwrap();
+    open_and_append(&original, RecoveryMode::Strict).unwrap();
     copy_directory(&original, &copied);
-    attach(&original, RecoveryMode::Strict).unwrap();
-    let refused = attach(&copied, RecoveryMode::Strict).unwrap_err();
+    open_and_append(&original, RecoveryMode::Strict).unwrap();
+    let refused = open_and_append(&copied, RecoveryMode::Strict).unwrap_err();
     assert!(matches!(refused, StorageError::Foreign { field: "file number", .. }), "{refused}");
     assert!(refused.to_string().contains("copied or moved"), "{refused}");
-    let moved = attach(&copied, RecoveryMode::AcceptMoved).unwrap();
+    let moved = open_and_append(&copied, RecoveryMode::AcceptMoved).unwrap();
     assert_eq!(moved.outline.last().0, 1);
-    attach(&copied, RecoveryMode::Strict).unwrap();
+    open_and_append(&copied, RecoveryMode::Strict).unwrap();
     // Renaming a directory keeps its inodes, so the log is accepted.
     std::fs::rename(&copied, dir.path().join("c")).unwrap();
-    attach(&dir.path().join("c"), RecoveryMode::Strict).unwrap();
+    open_and_append(&dir.path().join("c"), RecoveryMode::Strict).unwrap();
 }
 
 /// The backup is restored either into new files, which may reuse the old inode numbers, or over the newer files, which keep their inodes.
@@ -196,7 +201,7 @@ fn restored_backup_is_rejected_unless_accepted() {
             drop(open);
             if !is_open {
                 copy_directory(&log, &backup);
-                attach(&log, RecoveryMode::Strict).unwrap();
+                open_and_append(&log, RecoveryMode::Strict).unwrap();
             }
             for item in std::fs::read_dir(&log).unwrap().map(Result::unwrap) {
                 let is_newer = !backup.join(item.file_name()).exists();
@@ -205,9 +210,9 @@ fn restored_backup_is_rejected_unless_accepted() {
                 }
             }
             copy_directory(&backup, &log);
-            let refused = attach(&log, RecoveryMode::Strict).expect_err(&what).to_string();
+            let refused = open_and_append(&log, RecoveryMode::Strict).expect_err(&what).to_string();
             assert!(refused.contains("brought back from a copy"), "{what}: {refused}");
-            attach(&log, RecoveryMode::AcceptMoved).expect(&what);
+            open_and_append(&log, RecoveryMode::AcceptMoved).expect(&what);
         }
     }
 }
@@ -230,11 +235,11 @@ fn restored_older_copy_on_simulated_disk_is_rejected() {
 #[test]
 fn restored_file_system_snapshot_with_new_id_is_rejected() {
     let disk = SimulatedDisk::new(17);
-    let open_on = |disk: &SimulatedDisk, number: Option<u64>, confirmed| {
+    let open_on = |disk: &SimulatedDisk, number: Option<u64>, mode| {
         let (plan, mut volume) = (FaultPlan::default(), Volume::default());
         volume.number = number;
         plan.set_volume(volume);
-        open_in(plan.over(disk.folder(DIRECTORY)), with_mode(confirmed))
+        open_in(plan.over(disk.folder(DIRECTORY)), with_mode(mode))
     };
     drop(open_on(&disk, Some(1), RecoveryMode::Strict).unwrap());
     let snapshot = disk.fork(18);
@@ -282,30 +287,28 @@ fn segment_size_out_of_range_is_rejected() {
 #[test]
 fn deleted_log_with_remaining_snapshots_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
-    let store = attach(dir.path(), RecoveryMode::Strict).unwrap().store;
+    let store = open_and_append(dir.path(), RecoveryMode::Strict).unwrap().store;
     for item in std::fs::read_dir(dir.path()).unwrap().map(Result::unwrap) {
         if item.path().is_file() {
             std::fs::remove_file(item.path()).unwrap();
         }
     }
-    let refused = attach(dir.path(), RecoveryMode::Strict).unwrap_err().to_string();
+    let refused = open_and_append(dir.path(), RecoveryMode::Strict).unwrap_err().to_string();
     assert!(
         refused.contains("though the snapshots of store") && refused.contains(&store.to_string()),
         "{refused}"
     );
-    let replacement = attach(dir.path(), RecoveryMode::Quarantine).unwrap();
+    let replacement = open_and_append(dir.path(), RecoveryMode::Quarantine).unwrap();
     assert!(replacement.store != store && replacement.is_substitute);
-    attach(dir.path(), RecoveryMode::Strict).unwrap();
+    open_and_append(dir.path(), RecoveryMode::Strict).unwrap();
 }
 
 #[test]
 fn log_of_other_node_is_rejected_in_every_recovery_mode() {
     let disk = SimulatedDisk::new(5);
     let store = open(&disk, inline_config()).unwrap().1.store;
-    for confirmed in
-        [RecoveryMode::AcceptMoved, RecoveryMode::Quarantine, RecoveryMode::UnsafeTruncate(store)]
-    {
-        let mut log = FileLog::open_in_with_config(disk.folder(DIRECTORY), with_mode(confirmed)).unwrap();
+    for mode in [RecoveryMode::AcceptMoved, RecoveryMode::Quarantine, RecoveryMode::UnsafeTruncate(store)] {
+        let mut log = FileLog::open_in_with_config(disk.folder(DIRECTORY), with_mode(mode)).unwrap();
         let another = Identity { node: consensus_api::NodeId(9), ..identity() };
         assert!(matches!(log.attach(&another), Err(StorageError::Foreign { field: "node", .. })));
     }

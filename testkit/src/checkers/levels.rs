@@ -87,8 +87,8 @@ impl AcknowledgedWrites {
     /// Returns the minimum number of commands that `read` must see if it may lag by `max_lag`.
     fn seen_min(&self, read: &Operation, max_lag: Duration) -> u64 {
         let lag = u64::try_from(max_lag.as_nanos()).unwrap_or(u64::MAX);
-        let Some(moment) = read.invoked.0.checked_sub(lag) else { return 0 };
-        let upto = self.0.partition_point(|(time, _)| time.0 < moment);
+        let Some(cutoff) = read.invoked.0.checked_sub(lag) else { return 0 };
+        let upto = self.0.partition_point(|(time, _)| time.0 < cutoff);
         self.0[..upto].last().map_or(0, |(_, known)| *known)
     }
 }

@@ -64,7 +64,7 @@ impl StateMachine for Ledger {
 }
 
 impl Ledger {
-    /// Returns a non-empty initial state. It contains 1 command that no client sends.
+    /// Returns a non-empty initial state. It contains a single command that no client sends.
     pub(crate) fn initial(digest: u64) -> Self {
         Self { applied: BTreeMap::from([(IN_SESSION, (0, 0))]), digest, ..Self::default() }
     }

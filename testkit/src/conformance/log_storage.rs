@@ -207,7 +207,7 @@ pub fn lazy<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Re
     })
 }
 
-/// Checks guarantee 2: every batch that was reported durable is present after reopening. Uses batches of 1 operation.
+/// Checks guarantee 2: every batch that was reported durable is present after reopening. Uses batches of a single operation.
 ///
 /// # Errors
 /// A description of the violation.

@@ -25,7 +25,7 @@ pub(crate) fn identity_of(node: u64) -> Identity {
     }
 }
 
-/// Returns an entry at `index` in `round`, with 1 command of `bytes` bytes.
+/// Returns an entry at `index` in `round`, with a single command of `bytes` bytes.
 pub(crate) fn entry(index: u64, round: u64, bytes: usize) -> Entry {
     let command: Vec<u8> = (0..bytes).map(|at| (at as u64 ^ index ^ (round << 3)) as u8).collect();
     let mut body = BytesMut::new();

@@ -72,7 +72,7 @@ impl<E: Engine> Service<E> {
     ) -> Result<T, Error> {
         let (process, state, mut request) = (self.process(), &self.auditor.state, pin!(request));
         state.lock().group(group).busy_at = process.now();
-        // 2 separate timeouts: after a pause of the process, the first expires before the replica has been polled.
+        // Use 2 separate timeouts: after a pause of the process, the first expires before the replica has been polled.
         for limit in [self.request_deadline, GRACE] {
             if let Some(response) = process.timeout(limit, &mut request).await {
                 state.lock().group(group).busy_at = process.now();

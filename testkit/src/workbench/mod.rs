@@ -103,7 +103,7 @@ impl<E: Engine> Workbench<E> {
         }
     }
 
-    /// Returns a new entry of `node` with 1 command.
+    /// Returns a new entry of `node` with a single command.
     fn entry(&mut self, node: NodeId, command: &[u8]) -> Entry {
         self.proposals += 1;
         let proposal =

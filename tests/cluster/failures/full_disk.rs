@@ -65,7 +65,7 @@ pub(crate) async fn full_disk_refuses_writes_until_space_is_freed<E: Engine>() {
     node.shutdown().await;
 }
 
-/// A 3-node cluster in which 1 follower has a full disk.
+/// A 3-node cluster in which a follower has a full disk.
 struct Trio {
     nodes: [Node<Ledger>; 3],
     network: LocalNetwork,

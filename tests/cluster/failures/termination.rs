@@ -290,7 +290,7 @@ pub(crate) async fn snapshot_transfer_panic_stops_node_with_cause<E: Engine>() {
     }
 }
 
-/// All nodes share 1 thread, so a receiver that blocked on its snapshot storage would deadlock.
+/// All nodes share a single thread, so a receiver that blocked on its snapshot storage would deadlock.
 pub(crate) async fn snapshot_install_on_single_thread_does_not_deadlock<E: Engine>() {
     let (done, is_done) = mpsc::channel();
     thread::spawn(move || {

@@ -43,7 +43,7 @@ pub(crate) enum FaultPoint {
     Bulk,
 }
 
-/// The fault state that a test shares with the [`Faulty`] components of 1 node.
+/// The fault state that a test shares with the [`Faulty`] components of a node.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct FaultSwitch {
     point: Arc<AtomicU8>,

@@ -1,4 +1,4 @@
-//! Nodes that join over TCP with the address of only 1 member.
+//! Nodes that join over TCP with the address of only a single member.
 
 use futures::future::try_join_all;
 use quorate::engine::Engine;

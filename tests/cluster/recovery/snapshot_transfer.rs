@@ -188,7 +188,7 @@ pub(crate) async fn restarted_receiver_resumes_transfer<E: Engine>() {
     const CHUNKS: usize = 8;
     let mut cluster = Cluster::start::<E>();
     let (sender, other, lagging) = cluster.leave_one_behind().await;
-    cluster.stop(other).await; // leaves only 1 possible sender
+    cluster.stop(other).await; // leaves only a single possible sender
     cluster.cut.store(lagging, Ordering::SeqCst);
     cluster.chunks_max[sender as usize - 1].store(CHUNKS, Ordering::SeqCst);
     cluster.start_node::<E>(lagging);

@@ -113,14 +113,14 @@ pub(crate) async fn partitioned_leader_serves_lease_reads<E: Engine>() {
         node.engine::<E>().engine_options(with_leases::<E>()).start().unwrap()
     };
     let nodes = [1, 2, 3].map(start);
-    let moment = Duration::from_millis(300);
+    let read_timeout = Duration::from_millis(300);
     // On a loaded machine the lease may expire before the read.
     for _ in 0..20 {
         while nodes[0].propose(number(1)).await.is_err() {}
         let Some(leader) = nodes.iter().find(|node| node.status().role == Role::Leader) else { continue };
         network.isolate(leader.id());
-        let leased = timeout(moment, leader.read_at(ReadLevel::Lease, |ledger| ledger.0.len())).await;
-        let confirmed = timeout(moment, leader.read(|ledger| ledger.0.len())).await;
+        let leased = timeout(read_timeout, leader.read_at(ReadLevel::Lease, |ledger| ledger.0.len())).await;
+        let confirmed = timeout(read_timeout, leader.read(|ledger| ledger.0.len())).await;
         network.heal();
         assert!(!matches!(confirmed, Ok(Ok(_))), "a linearizable read succeeded without a quorum");
         if let Ok(Ok(seen)) = leased {

@@ -1,4 +1,4 @@
-//! Transports that each violate 1 promise: wrappers around a [`LocalTransport`].
+//! Transports that each violate a single promise: wrappers around a [`LocalTransport`].
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
@@ -25,7 +25,7 @@ enum Flaw {
     Reorders,
     /// Drops 1 frame in 10 without a report.
     Loses,
-    /// Sends all frames in 1 lane.
+    /// Sends all frames in the same lane.
     OneLane,
     /// Reports success when the queue is full.
     Unbounded,

@@ -127,7 +127,7 @@ impl Cluster {
         }
     }
 
-    /// Proposes 1 write that is not tracked, and returns its result.
+    /// Proposes a single write that is not tracked, and returns its result.
     pub(crate) async fn propose(&self, node: u64) -> Result<(), Error> {
         self.node(node).propose((0, Vec::new())).await
     }

@@ -11,6 +11,13 @@ use crate::raw_peer::{HELLO, RawFrame, RawPeer, hello};
 /// Number of replayed connections.
 const REPLAYS: u64 = 300;
 
+// The size of a frame header and the offsets of its fields, as specified in `docs/wire-format.md`.
+const HEADER_BYTES: usize = 32;
+const HEAD_LENGTH_AT: usize = 8;
+const BODY_LENGTH_AT: usize = 12;
+const PAYLOAD_CHECKSUM_AT: usize = 24;
+const HEADER_CHECKSUM_AT: usize = 28;
+
 /// Records the bytes that a member sends on a consensus connection, starting with its hello.
 async fn recorded() -> Vec<u8> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -21,9 +28,9 @@ async fn recorded() -> Vec<u8> {
         member.send(1, lane, &frame(&vec![number; usize::from(number) * 40]));
     }
     let (mut stream, _) = listener.accept().await.unwrap();
-    let mut bytes = vec![0; 32];
+    let mut bytes = vec![0; HEADER_BYTES];
     stream.read_exact(&mut bytes).await.unwrap();
-    let mut rest = vec![0; usize::from(bytes[8])];
+    let mut rest = vec![0; usize::from(bytes[HEAD_LENGTH_AT])];
     stream.read_exact(&mut rest).await.unwrap();
     bytes.extend(rest);
     stream.write_all(&RawFrame::hello(&hello([1, 1], &identity(1), 2)).bytes()).await.unwrap();
@@ -58,14 +65,16 @@ fn mutated(session: &[u8], hello_len: usize, seed: &mut u64) -> Vec<u8> {
     }
     if next_random(seed).is_multiple_of(2) {
         let mut at = hello_len;
-        while at + 32 <= bytes.len() {
+        while at + HEADER_BYTES <= bytes.len() {
             let number = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().unwrap()) as usize;
-            let end =
-                (at + 32).saturating_add(number(at + 8)).saturating_add(number(at + 12)).min(bytes.len());
-            let payload = crc32c::crc32c(&bytes[at + 32..end]).to_le_bytes();
-            bytes[at + 24..at + 28].copy_from_slice(&payload);
-            let header = crc32c::crc32c(&bytes[at..at + 28]).to_le_bytes();
-            bytes[at + 28..at + 32].copy_from_slice(&header);
+            let end = (at + HEADER_BYTES)
+                .saturating_add(number(at + HEAD_LENGTH_AT))
+                .saturating_add(number(at + BODY_LENGTH_AT))
+                .min(bytes.len());
+            let payload = crc32c::crc32c(&bytes[at + HEADER_BYTES..end]).to_le_bytes();
+            bytes[at + PAYLOAD_CHECKSUM_AT..][..4].copy_from_slice(&payload);
+            let header = crc32c::crc32c(&bytes[at..at + HEADER_CHECKSUM_AT]).to_le_bytes();
+            bytes[at + HEADER_CHECKSUM_AT..][..4].copy_from_slice(&header);
             at = end;
         }
     }
@@ -75,7 +84,7 @@ fn mutated(session: &[u8], hello_len: usize, seed: &mut u64) -> Vec<u8> {
 #[tokio::test]
 async fn mutated_traffic_does_not_affect_other_peers() {
     let session = recorded().await;
-    let hello_len = 32 + usize::from(session[8]);
+    let hello_len = HEADER_BYTES + usize::from(session[HEAD_LENGTH_AT]);
     let (_reserved_port, dead_address) = dead_address();
     let mut a =
         Member::start(listen().await, &identity(1), &[(2, dead_address), (3, dead_address)], config());

@@ -67,7 +67,7 @@ pub fn open_prefilled(dir: &Path) -> Opened<Engine> {
     Ok((engine, found))
 }
 
-/// Opens a log with small files, for the damage trials.
+/// Opens a log with small files, for the benchmark that corrupts the files and checks for silently lost entries.
 pub fn open_small(dir: &Path) -> Opened<Engine> {
     open_with(dir, |config| config.target_file_size = ReadableSize::kb(10))
 }

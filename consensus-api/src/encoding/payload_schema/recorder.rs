@@ -1,6 +1,6 @@
 //! [`record`]: derives a type's [`PayloadSchema`] from the calls that the type makes to its deserializer.
 //!
-//! The recorder is a deserializer that returns placeholder values and records each request. A value has only 1 variant of each enum, so
+//! The recorder is a deserializer that returns placeholder values and records each request. A value has only a single variant of each enum, so
 //! values are deserialized until all variants have been seen. An enum has the same rule wherever it occurs, so a type may be recursive.
 //!
 //! If a type rejects a placeholder, or needs a self-describing format, its schema is unknown from that position on.

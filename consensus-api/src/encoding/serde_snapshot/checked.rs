@@ -87,7 +87,7 @@ pub(super) fn write<S: Serialize + 'static>(state: S, out: &mut dyn Write) -> io
     let mut bytes = Vec::new();
     write(&mut bytes)?;
     let original = fingerprint(&state, Format::Postcard);
-    // Drop the original first, so that only 1 copy is in memory.
+    // Drop the original first, so that only a single copy is in memory.
     drop(state);
     if (reader.read_back)(&bytes) != original {
         return Err(io::Error::other(refusal(type_name::<S>(), &mismatch)));

@@ -1,4 +1,4 @@
-//! Tests with hosts that serve several groups on 1 port each.
+//! Tests with hosts that serve several groups on a single port each.
 
 use std::path::Path;
 use std::time::Duration;

@@ -64,7 +64,7 @@ async fn json_error_of_rejected_command_reports_no_change() {
     assert_eq!(json_error(&endpoints, "restore /nowhere", "cannot be read").await, (1, false));
     assert_eq!(json_error(&endpoints, "remove node-3", "a node's ID is a number").await, (2, false));
 
-    // Standard output still has 1 value with the status of each node, in addition to the error.
+    // Standard output still has a single value with the status of each node, in addition to the error.
     let (code, [out, error]) = run_with_streams(&endpoints, "--cluster others status --json").await;
     assert_eq!((code, from_str::<Value>(&out).unwrap().as_array().unwrap().len()), (1, 3));
     assert_eq!(from_str::<Value>(&error).unwrap()["may_have_happened"], false);

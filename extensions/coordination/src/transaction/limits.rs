@@ -70,7 +70,7 @@ impl<'a> WriteSet<'a> {
         for step in steps(operations) {
             if let Step::Transaction(inner) = step {
                 let (success, failure) = (Self::of(inner.success)?, Self::of(inner.failure)?);
-                // Only 1 branch is executed, so both branches may put the same key.
+                // Only a single branch is executed, so both branches may put the same key.
                 let (puts, _) = union(success.puts, failure.puts);
                 if changes.deletes.contain_any(&puts) {
                     return Err(Refusal::ChangedTwice);

@@ -93,7 +93,7 @@ pub struct Watch {
 pub struct Changes {
     /// The revision of the last change. To resume on another node, watch from the next revision.
     pub revision: Revision,
-    /// The events of 1 or more complete revisions, in order. The revision of an event is the `mod_revision` of [`Event::now`].
+    /// The events of one or more complete revisions, in order. The revision of an event is the `mod_revision` of [`Event::now`].
     pub events: Vec<Event>,
 }
 

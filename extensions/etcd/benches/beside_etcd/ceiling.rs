@@ -1,4 +1,4 @@
-//! The ceiling: a no-op gRPC server that gives an upper bound for throughput. It uses the same crates as a member and, like a member, 1 thread.
+//! The ceiling: a no-op gRPC server that gives an upper bound for throughput. It uses the same crates as a member and, like a member, a single thread.
 //! It responds to puts and gets immediately and stores nothing. For each put, all its watchers get the same event, which is encoded once.
 
 use std::convert::Infallible;
@@ -87,7 +87,7 @@ async fn handle(request: hyper::Request<Incoming>) -> Result<hyper::Response<Bod
     })
 }
 
-/// Serves a watch stream. Like a member, sends each watcher all puts since its last message in 1 message.
+/// Serves a watch stream. Like a member, sends each watcher all puts since its last message in a single message.
 fn watch(call: hyper::Request<Incoming>) -> hyper::Response<Body> {
     let watchers =
         call.headers().get(WATCHERS).and_then(|count| count.to_str().ok()?.parse().ok()).unwrap_or(1);

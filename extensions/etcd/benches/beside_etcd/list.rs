@@ -20,7 +20,7 @@ fn key(index: usize) -> String {
     format!("{:016x}", (index as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15))
 }
 
-/// Prints the result table. Each program gets a new cluster, and only 1 cluster runs at a time.
+/// Prints the result table. Each program gets a new cluster, and only a single cluster runs at a time.
 pub fn measure(programs: &[Program], parameters: &Parameters) -> Result<(), Failure> {
     println!("\n{} keys of 1 kB; memory is that of the member with the most:", rate(parameters.keys as f64));
     heading(&[
@@ -71,7 +71,7 @@ fn print_row(servers: &Servers, parameters: &Parameters) -> Result<(), Failure> 
     Ok(())
 }
 
-/// Lists all keys in 1 response.
+/// Lists all keys in a single response.
 async fn list(url: &str, keys: usize) -> Result<(), Failure> {
     let listed = Client::connect(url).await?.range("\0".to_owned(), "\0").await?;
     if listed < keys { Err(format!("{listed} of {keys} keys were listed").into()) } else { Ok(()) }
@@ -106,7 +106,7 @@ fn with_concurrent_puts(
     })
 }
 
-/// Measures stalls of the machine: syncs 1 page on the members' disk every `SYNC_INTERVAL` until `is_done`, and returns the highest latency.
+/// Measures stalls of the machine: syncs a page on the members' disk every `SYNC_INTERVAL` until `is_done`, and returns the highest latency.
 fn slowest_sync(is_done: &AtomicBool) -> Result<Duration, Failure> {
     let (file, mut slowest) = (tempfile::tempfile()?, Duration::ZERO);
     file.write_all_at(VALUE, 0).and_then(|()| file.sync_all())?;

@@ -1,4 +1,4 @@
-//! The latency floor for the puts of 1 client: the no-op server and 1 follower each write the value to a file and sync it, in parallel.
+//! The latency floor for the puts of a single client: the no-op server and a follower each write the value to a file and sync it, in parallel.
 //! A majority of 3 members cannot do less. Both processes block their only thread, so they are unsuitable for concurrent clients.
 
 use std::fs::File;

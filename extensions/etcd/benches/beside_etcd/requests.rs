@@ -39,7 +39,7 @@ pub fn measure(all: &[Servers], parameters: &Parameters) -> Result<(), Failure> 
     Ok(())
 }
 
-/// Prints a result table for the puts of 1 client only.
+/// Prints a result table for the puts of a single client.
 pub fn measure_sequential_puts(all: &[Servers], parameters: &Parameters) -> Result<(), Failure> {
     fill_and_print_heading(all)?;
     print_row(all, Request::Put, 1, parameters)
@@ -87,7 +87,7 @@ fn print_row(
     Ok(())
 }
 
-/// Runs 1 round, appends its latency and CPU time to `costs`, and returns the requests per second.
+/// Runs a round, appends its latency and CPU time to `costs`, and returns the requests per second.
 async fn run_round(
     servers: &Servers,
     request: Request,

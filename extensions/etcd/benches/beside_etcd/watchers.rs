@@ -1,4 +1,4 @@
-//! Measures event delivery to many watchers of 1 prefix, from the first put until every watcher has received the last event.
+//! Measures event delivery to many watchers of the same prefix, from the first put until every watcher has received the last event.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use crate::rounds::{Rounds, rate};
 use crate::servers::Servers;
 use crate::{Failure, Parameters, heading_with_ratios, runtime};
 
-/// Number of watchers that share a connection: either on 1 stream, as in etcd's Go client, or with a stream each.
+/// Number of watchers that share a connection: either on a single stream, as in etcd's Go client, or with a stream each.
 const WATCHERS_PER_CONNECTION: usize = 100;
 const WRITERS: usize = 16;
 /// A stream that delivers nothing within this timeout has lost an event.

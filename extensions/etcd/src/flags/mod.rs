@@ -25,7 +25,7 @@ pub struct Flags {
 /// The action that the command line requests.
 #[derive(Debug)]
 pub enum Action {
-    /// Run 1 member.
+    /// Run a member.
     Member(Flags),
     /// Run 3 members on this machine.
     Local(Flags),

@@ -1,4 +1,4 @@
-//! [`Settings`]: the validated configuration of 1 member, derived from the flags.
+//! [`Settings`]: the validated configuration of a member, derived from the flags.
 
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -17,7 +17,7 @@ const COMPARED_EVERY_ENTRIES: u64 = 10_000;
 const SNAPSHOT_EVERY_BYTES: u64 = 256 << 20;
 const SNAPSHOT_EVERY_ENTRIES: u64 = 400_000;
 
-/// The validated configuration of 1 member.
+/// The validated configuration of a member.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The name and URLs that the member publishes.

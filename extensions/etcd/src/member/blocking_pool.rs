@@ -7,7 +7,7 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tonic::Status;
 
-/// Limits 1 kind of blocking job to half of the processors, so that such requests cannot starve all others.
+/// Limits a kind of blocking job to half of the processors, so that such requests cannot starve all others.
 pub(crate) struct BlockingPool(Arc<Semaphore>);
 
 impl Default for BlockingPool {

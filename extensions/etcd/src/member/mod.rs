@@ -39,14 +39,14 @@ const UNSENT_KEYS_MAX: usize = 32_000_000;
 /// Maximum memory of all watchers, in bytes.
 const WATCHER_BYTES_MAX: usize = 1 << 30;
 
-/// A handle to a running node that executes requests on behalf of 1 caller. All gRPC services are implemented on this type.
+/// A handle to a running node that executes requests on behalf of a single caller. All gRPC services are implemented on this type.
 #[derive(Clone)]
 pub(crate) struct Member {
     shared: Arc<Shared>,
     caller: Caller,
 }
 
-/// The state that all handles to 1 member share.
+/// The state that all handles to a member share.
 struct Shared {
     node: Node<State>,
     feeds: Feeds,

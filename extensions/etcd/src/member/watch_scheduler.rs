@@ -1,6 +1,6 @@
 //! [`WatchScheduler`]: wakes watch streams in small batches, so that they do not starve other requests.
 //!
-//! 1 write may concern thousands of streams. If all were woken at once, every request would wait until each stream had sent a small
+//! A single write may concern thousands of streams. If all were woken at once, every request would wait until each stream had sent a small
 //! message. The scheduler therefore yields after each batch. Requests run in between, and later streams send more events per message.
 
 use std::sync::Arc;
@@ -17,7 +17,7 @@ const WATCHERS_PER_BATCH: usize = 32;
 /// The queue of streams with new events. Each stream is queued at most once.
 pub(crate) struct WatchScheduler(UnboundedSender<Arc<QueuedStream>>);
 
-/// A waker for 1 stream that goes through the scheduler's queue.
+/// A waker for a stream that goes through the scheduler's queue.
 pub(crate) struct ScheduledWaker {
     stream: Arc<QueuedStream>,
     /// `stream` as a [`Waker`], to be passed to event sources.

@@ -1,4 +1,4 @@
-//! [`BufferedStream`]: sends everything that a connection writes during 1 poll with 1 system call.
+//! [`BufferedStream`]: sends everything that a connection writes during a poll with a single system call.
 //!
 //! The HTTP/2 library flushes after each message of 256 bytes or more, even if further messages are queued.
 
@@ -14,7 +14,7 @@ use tonic::codegen::StdError;
 /// Capacity of the write buffer. When it is full, the writer waits for the socket.
 const BUFFER_BYTES_MAX: usize = 64 << 10;
 
-/// A stream that buffers writes and ignores flushes. The HTTP connection owns 1 clone, and [`drive`](Self::drive) is called on another.
+/// A stream that buffers writes and ignores flushes. The HTTP connection owns one clone, and [`drive`](Self::drive) is called on another.
 pub(crate) struct BufferedStream<I>(Arc<Mutex<Buffer<I>>>);
 
 struct Buffer<I> {

@@ -67,7 +67,7 @@ const PROMOTION_INTERVAL: Duration = Duration::from_millis(500);
 /// The metadata key that carries a client's token.
 const TOKEN: &str = "token";
 
-/// An etcd-compatible server for the clients of 1 member.
+/// An etcd-compatible server for the clients of a member.
 #[derive(Clone)]
 pub struct Server {
     member: Member,
@@ -179,7 +179,7 @@ async fn handle_connection(stream: TcpStream, member: Member, services: PortServ
     }
 }
 
-/// Serves 1 connection until the client disconnects or the node stops. `user` is the user named in the client certificate.
+/// Serves a connection until the client disconnects or the node stops. `user` is the user named in the client certificate.
 async fn serve<I>(stream: I, member: Member, services: PortServices, user: Option<Arc<str>>)
 where
     I: AsyncRead + AsyncWrite + Unpin + Send + 'static,

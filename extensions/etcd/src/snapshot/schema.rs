@@ -24,7 +24,7 @@ pub(super) const COMPACTIONS: [&[u8]; 2] = [b"finishedCompactRev", b"scheduledCo
 pub(super) const STORAGE_VERSION: &[u8] = b"storageVersion";
 
 pub(super) const AUTH: &str = "auth";
-/// Key in [`AUTH`] for 1 byte, which is 1 if authentication is enabled.
+/// Key in [`AUTH`] for a single byte, which is 1 if authentication is enabled.
 pub(super) const AUTH_ENABLED: &[u8] = b"authEnabled";
 /// Key in [`AUTH`] for the revision of the accounts, a big-endian `u64`.
 pub(super) const AUTH_REVISION: &[u8] = b"authRevision";

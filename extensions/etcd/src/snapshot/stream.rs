@@ -14,9 +14,9 @@ use crate::member::Member;
 use crate::state::State;
 use crate::wire::SnapshotResponse;
 
-/// Payload size of 1 message, as in etcd.
+/// Payload size of a message, as in etcd.
 const MESSAGE_BYTES: usize = 32 << 10;
-/// Number of bytes that 1 job on the blocking pool encodes.
+/// Number of bytes that a job on the blocking pool encodes.
 const JOB_BYTES: usize = 512 << 10;
 /// Maximum number of keys that a snapshot charges to the member's budget for unsent keys, which it shares with large range responses.
 /// The cap lets a snapshot of any store fit into the budget.

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-/// Starts a cluster of 1 member, and returns its client address.
+/// Starts a single-member cluster, and returns its client address.
 async fn serve(services: PortServices, tls: Option<Tls>) -> (Node<State>, SocketAddr) {
     first_member(1, NodeConfig::default(), &ServerConfig::default(), services, tls).await
 }

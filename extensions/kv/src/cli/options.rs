@@ -80,7 +80,7 @@ pub(crate) struct Recovery {
     #[arg(long, alias = "founder", value_name = "ID")]
     pub initial_member: Option<u64>,
     /// All initial members of the new cluster, such as 1,2,3. Run this command for each of them, from the same surviving member. By default
-    /// the cluster starts with 1 member, and the others are added later.
+    /// the cluster starts with a single member, and the others are added later.
     #[arg(long, alias = "founders", value_name = "IDS", value_delimiter = ',', value_parser = member_id)]
     pub initial_members: Vec<u64>,
 }

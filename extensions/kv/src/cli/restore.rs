@@ -33,7 +33,7 @@ pub(crate) struct Restore {
     #[arg(long, default_value_t = 1, value_parser = member_id)]
     pub id: u64,
     /// All initial members of the new cluster, such as 1,2,3. Run this command for each of them, with the same backup. By default the cluster
-    /// starts with 1 member, and the others are added later.
+    /// starts with a single member, and the others are added later.
     #[arg(long, alias = "founders", value_name = "IDS", value_delimiter = ',', value_parser = member_id)]
     pub initial_members: Vec<u64>,
     /// The engine of the new cluster. By default the default engine of the enabled features.

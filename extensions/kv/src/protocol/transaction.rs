@@ -43,7 +43,7 @@ pub(crate) struct Queue {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum QueuedReply {
     Known(Reply),
-    /// The response to 1 step.
+    /// The response to a single step.
     Step(ReplyFormat),
     /// The responses to the given number of steps.
     Steps(usize, ReplyFormat),
@@ -97,7 +97,7 @@ impl Queue {
             let text = format!("ERR a transaction takes at most {bytes_max} bytes of commands; split it");
             return Request::Ready(Reply::error(text));
         }
-        let part = match request {
+        let queued_reply = match request {
             Request::Query(query, reply_format) => {
                 self.steps.push(Step::Query(query));
                 QueuedReply::Step(reply_format)
@@ -111,6 +111,7 @@ impl Queue {
                 self.steps.extend(composed.steps);
                 QueuedReply::Steps(count, composed.reply_format)
             }
+            // Only UNWATCH gets here. It has no effect, because EXEC clears the watched keys anyway.
             Request::TransactionControl(_) => QueuedReply::Known(Reply::OK),
             Request::Ready(reply) => QueuedReply::Known(reply),
             Request::Session(words) if words[0].eq_ignore_ascii_case(b"quit") => {
@@ -126,7 +127,7 @@ impl Queue {
             }
             ended @ (Request::Execute(_) | Request::Abort(_)) => return ended,
         };
-        self.queued_replies.push(part);
+        self.queued_replies.push(queued_reply);
         Request::Ready(Reply::Simple("QUEUED"))
     }
 }
@@ -135,7 +136,7 @@ impl Queue {
 pub(crate) fn exec_reply(queued_replies: Vec<QueuedReply>, response: Response, time: LogTime) -> Reply {
     let Response::Many(responses) = response else { return response.into() };
     let mut responses = responses.into_iter();
-    let replies = queued_replies.into_iter().map(|part| match part {
+    let replies = queued_replies.into_iter().map(|queued_reply| match queued_reply {
         QueuedReply::Known(reply) => reply,
         QueuedReply::Step(reply_format) => {
             reply_format.reply(responses.next().unwrap_or(Response::Nil), time)

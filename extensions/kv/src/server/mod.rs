@@ -46,7 +46,7 @@ const REJECTING_MAX: usize = 64;
 /// Minimum interval between log lines of the same kind, because a rejected client may retry often.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The state that all connections share. Each connection holds 1 reference, and INFO counts the references.
+/// The state that all connections share. Each connection holds a reference, and INFO counts the references.
 pub(crate) struct Server {
     pub node: Node<Store>,
     pub limits: Limits,

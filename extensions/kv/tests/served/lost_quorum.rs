@@ -1,4 +1,4 @@
-//! 2 of 3 disks are lost permanently. The commands of docs/recovery.md bootstrap a new cluster from the third disk.
+//! A cluster loses 2 of 3 disks permanently. The commands of docs/recovery.md bootstrap a new cluster from the third disk.
 
 use std::fs;
 use std::path::Path;

@@ -38,7 +38,7 @@ impl Coordinator {
         deadline: Time,
     ) -> Result<Commit, Error> {
         let attempt = Attempt { name, number: locked(&self.prng).roll() };
-        let after = self.now().max(self.latest()?.unwrap_or_default());
+        let after = self.now().max(self.time_upper_bound()?.unwrap_or_default());
         let secondaries = self.take_secondaries(&mut accesses, &attempt.name.primary)?;
         let prepared: Keys =
             secondaries.iter().flat_map(|(_, accesses)| accesses).map(|access| access.key.clone()).collect();
@@ -181,7 +181,7 @@ impl Coordinator {
         deadline: Time,
     ) -> Result<Option<Commit>, Error> {
         let any = Attempt { name: name.clone(), number: 0 };
-        match self.verdict(&any, Freshness::Any, deadline).await? {
+        match self.query_decision(&any, Freshness::Any, deadline).await? {
             Some(Verdict::Committed(commit)) => self.acknowledge(name, commit, deadline).await.map(Some),
             _ => Ok(None),
         }

@@ -26,7 +26,7 @@ pub(super) enum LockOutcome {
 
 impl Coordinator {
     /// Queries the primary for the decision about `attempt`.
-    pub(super) async fn verdict(
+    pub(super) async fn query_decision(
         &self,
         attempt: &Attempt,
         freshness: Freshness,
@@ -63,7 +63,7 @@ impl Coordinator {
         let abort_at = self.clock.now() + self.config.lock_timeout;
         let (mut polls, mut freshness) = (0_u32, Freshness::Any);
         loop {
-            let mut verdict = self.verdict(&held_key.holder, Freshness::Any, deadline).await?;
+            let mut verdict = self.query_decision(&held_key.holder, Freshness::Any, deadline).await?;
             if mutated("coordinator/undecided-taken-for-aborted") {
                 verdict = verdict.or(Some(Verdict::Aborted));
             }

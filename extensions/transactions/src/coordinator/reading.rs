@@ -1,6 +1,7 @@
 //! Reads within a transaction, snapshot reads at a timestamp, and reads of the current state.
 //!
-//! A timestamp is *closed* in a partition once only existing locks can still write at or before it.
+//! A timestamp is *closed* in a partition once the partition accepts no new write at or before it. Only transactions that already hold
+//! locks there can still commit at or before a closed timestamp.
 
 use std::collections::BTreeMap;
 
@@ -23,27 +24,28 @@ const QUERY_KEYS_MAX: usize = 15;
 
 impl Coordinator {
     /// Returns the newest version of `key` on a replica. The version may be stale; the commit validates it.
-    pub(crate) async fn newest(
+    pub(crate) async fn read_newest(
         &self,
         key: &Bytes,
         mut freshness: Freshness,
         deadline: Time,
     ) -> Result<Version, Error> {
         loop {
-            let (closed, mut rows) = self.newest_rows(vec![key.clone()], freshness, deadline).await?;
+            let (closed, mut rows) = self.read_newest_rows(vec![key.clone()], freshness, deadline).await?;
             self.check_closed(closed)?;
             let Row { key, version, intent } = rows.pop().ok_or_else(Error::unexpected)?;
             let Some((holder, write)) = intent else { return Ok(version) };
             match self.resolve_and_release(HeldKey { key, holder }, deadline).await? {
                 LockOutcome::Committed(time) => return Ok(Version::written(write, time)),
                 LockOutcome::Aborted => return Ok(version),
+                // The lock was released meanwhile, so the row is stale. Read the key again.
                 LockOutcome::Gone(_) if self.clock.now() >= deadline => return Err(Error::Conflict),
                 LockOutcome::Gone(needed) => freshness = freshness.max(needed),
             }
         }
     }
 
-    async fn newest_rows(
+    async fn read_newest_rows(
         &self,
         keys: Vec<Bytes>,
         freshness: Freshness,
@@ -73,11 +75,11 @@ impl Coordinator {
     }
 
     async fn try_read(&self, keys: &[Bytes], deadline: Time) -> Result<View, Error> {
-        let moment = if let Some(latest) = self.latest()? {
-            latest
+        let timestamp = if let Some(upper_bound) = self.time_upper_bound()? {
+            upper_bound
         } else {
             let queries = self.batches(keys)?.into_iter();
-            let queries = queries.map(|keys| self.newest_rows(keys, Freshness::Linearizable, deadline));
+            let queries = queries.map(|keys| self.read_newest_rows(keys, Freshness::Linearizable, deadline));
             let responses = try_join_all(queries).await?;
             if let [(closed, rows)] = responses.as_slice()
                 && rows.iter().all(|row| row.intent.is_none())
@@ -89,7 +91,8 @@ impl Coordinator {
             }
             self.current_timestamp(responses, deadline).await?
         };
-        self.try_read_at(moment, keys, deadline).await.map_err(|error| match error {
+        self.try_read_at(timestamp, keys, deadline).await.map_err(|error| match error {
+            // The versions at the chosen timestamp were garbage-collected. A retry chooses a newer timestamp.
             Error::Collected { .. } => Error::Conflict,
             other => other,
         })
@@ -114,7 +117,7 @@ impl Coordinator {
 
     /// Returns the commit timestamp of the lock's holder, or `None` if the holder has not committed.
     async fn commit_time(&self, held_key: HeldKey, deadline: Time) -> Result<Option<HybridTime>, Error> {
-        match self.verdict(&held_key.holder, Freshness::Linearizable, deadline).await? {
+        match self.query_decision(&held_key.holder, Freshness::Linearizable, deadline).await? {
             // The primary's record has expired. Retry the read of the lock's partition once the lock is gone.
             Some(Verdict::Forgotten { .. }) => {
                 self.resolve(&held_key, deadline).await.and(Err(Error::Conflict))
@@ -125,22 +128,29 @@ impl Coordinator {
 
     pub(crate) async fn read_at(
         &self,
-        moment: HybridTime,
+        timestamp: HybridTime,
         keys: &[Bytes],
         deadline: Time,
     ) -> Result<View, Error> {
-        self.retry(deadline, || self.try_read_at(moment, keys, deadline)).await
+        self.retry(deadline, || self.try_read_at(timestamp, keys, deadline)).await
     }
 
-    async fn try_read_at(&self, moment: HybridTime, keys: &[Bytes], deadline: Time) -> Result<View, Error> {
-        let queries = self.batches(keys)?.into_iter().map(|keys| self.batch_at(moment, keys, deadline));
-        Ok(View::new(moment, try_join_all(queries).await?.into_iter().flatten().collect()))
-    }
-
-    /// Reads keys of one partition at `moment`. Waits only for locks that existed when `moment` was closed, so writers cannot starve the read.
-    async fn batch_at(
+    async fn try_read_at(
         &self,
-        moment: HybridTime,
+        timestamp: HybridTime,
+        keys: &[Bytes],
+        deadline: Time,
+    ) -> Result<View, Error> {
+        let queries =
+            self.batches(keys)?.into_iter().map(|keys| self.read_batch_at(timestamp, keys, deadline));
+        Ok(View::new(timestamp, try_join_all(queries).await?.into_iter().flatten().collect()))
+    }
+
+    /// Reads keys of one partition at `timestamp`. Waits only for locks that existed when `timestamp` was closed, so writers cannot
+    /// starve the read.
+    async fn read_batch_at(
+        &self,
+        timestamp: HybridTime,
         mut keys: Vec<Bytes>,
         deadline: Time,
     ) -> Result<Vec<(Bytes, Version)>, Error> {
@@ -150,12 +160,13 @@ impl Coordinator {
             if self.clock.now() >= deadline {
                 return Err(Error::unavailable("the partition did not respond in time"));
             }
-            let query = Query::Read { keys: keys.clone(), moment: Some(moment) };
+            let query = Query::Read { keys: keys.clone(), moment: Some(timestamp) };
             match self.query(query, freshness, deadline).await? {
                 Answer::Rows { rows, .. } => {
                     keys.clear();
-                    let decided =
-                        try_join_all(rows.into_iter().map(|row| self.row_at(moment, row, deadline)));
+                    let decided = try_join_all(
+                        rows.into_iter().map(|row| self.resolve_row_at(timestamp, row, deadline)),
+                    );
                     for (key, version) in decided.await? {
                         match version {
                             Ok(version) => versions.push((key, version)),
@@ -168,30 +179,32 @@ impl Coordinator {
                 }
                 // The response came from a lagging replica that has not applied the `Close` yet.
                 Answer::Open if is_closed => freshness = Freshness::Linearizable,
+                // The timestamp is not closed yet, so new writes could still change the result.
                 Answer::Open => {
-                    self.close(first, moment, deadline).await?;
+                    self.close(first, timestamp, deadline).await?;
                     is_closed = true;
                 }
-                Answer::Collected(oldest) => return Err(Error::Collected { moment, oldest }),
+                // The versions at the timestamp were garbage-collected.
+                Answer::Collected(oldest) => return Err(Error::Collected { moment: timestamp, oldest }),
                 _ => return Err(Error::unexpected()),
             }
         }
         Ok(versions)
     }
 
-    async fn close(&self, key: Bytes, moment: HybridTime, deadline: Time) -> Result<(), Error> {
-        self.wait_for(moment, deadline).await?;
-        match self.send(Step::Close { key, moment }, deadline).await.map_err(Error::of_route)? {
+    async fn close(&self, key: Bytes, timestamp: HybridTime, deadline: Time) -> Result<(), Error> {
+        self.wait_for(timestamp, deadline).await?;
+        match self.send(Step::Close { key, moment: timestamp }, deadline).await.map_err(Error::of_route)? {
             Reply::Done => Ok(()),
             Reply::ClockAhead(refused) => Err(self.clock_error(refused)),
             _ => Err(Error::unexpected()),
         }
     }
 
-    /// Returns the row's key with its version at `moment`, or with the freshness at which the key must be read again.
-    async fn row_at(
+    /// Returns the row's key with its version at `timestamp`, or with the freshness at which the key must be read again.
+    async fn resolve_row_at(
         &self,
-        moment: HybridTime,
+        timestamp: HybridTime,
         row: Row,
         deadline: Time,
     ) -> Result<(Bytes, Result<Version, Freshness>), Error> {
@@ -199,7 +212,7 @@ impl Coordinator {
         let Some((holder, write)) = intent else { return Ok((key, Ok(version))) };
         let held_key = HeldKey { key, holder };
         let version = match self.resolve(&held_key, deadline).await? {
-            LockOutcome::Committed(time) if time <= moment => Ok(Version::written(write, time)),
+            LockOutcome::Committed(time) if time <= timestamp => Ok(Version::written(write, time)),
             LockOutcome::Committed(_) | LockOutcome::Aborted => Ok(version),
             LockOutcome::Gone(needed) => Err(needed),
         };

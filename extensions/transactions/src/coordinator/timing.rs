@@ -45,7 +45,7 @@ impl Coordinator {
         let mut is_harmful =
             self.config.clock_bound_wait && self.is_too_far(timing.observed.last().wall(), wall);
         is_harmful &= !mutated("timing/future-passed-on");
-        if is_harmful && let Ok(Some(latest)) = self.latest() {
+        if is_harmful && let Ok(Some(latest)) = self.time_upper_bound() {
             timing.observed = HybridClock::default();
             timing.observed.advance(latest);
         }
@@ -140,18 +140,18 @@ impl Coordinator {
         }
     }
 
-    /// Returns true if the partition of `REFERENCE_KEY` accepts `moment`. Each log catches up with a clock step independently.
-    async fn ask_reference_partition(&self, moment: HybridTime, deadline: Time) -> bool {
+    /// Returns true if the partition of `REFERENCE_KEY` accepts `timestamp`. Each log catches up with a clock step independently.
+    async fn ask_reference_partition(&self, timestamp: HybridTime, deadline: Time) -> bool {
         if mutated("timing/no-witness") {
             return false;
         }
         if self.config.clock_bound_wait {
             return false;
         }
-        let is_accepted =
-            self.send(Step::Close { key: REFERENCE_KEY, moment }, deadline).await == Ok(Reply::Done);
+        let is_accepted = self.send(Step::Close { key: REFERENCE_KEY, moment: timestamp }, deadline).await
+            == Ok(Reply::Done);
         if is_accepted {
-            self.observe_time(moment);
+            self.observe_time(timestamp);
         }
         is_accepted
     }
@@ -173,7 +173,7 @@ impl Coordinator {
     pub(super) fn check_closed(&self, time: HybridTime) -> Result<(), Error> {
         let mut is_ahead = self.config.clock_bound_wait && self.is_too_far(time.wall(), self.clock.wall());
         is_ahead &= !mutated("timing/future-written-to");
-        if is_ahead && let Some(latest) = self.latest()? {
+        if is_ahead && let Some(latest) = self.time_upper_bound()? {
             let by = Duration::from_millis(time.wall().millis_since(latest.wall()));
             return Err(Error::ClockAhead(ClockAhead { time, by }));
         }
@@ -186,7 +186,7 @@ impl Coordinator {
     }
 
     /// Returns an upper bound of the true time, or `None` if the clock-bound wait is off.
-    pub(super) fn latest(&self) -> Result<Option<HybridTime>, Error> {
+    pub(super) fn time_upper_bound(&self) -> Result<Option<HybridTime>, Error> {
         if !self.config.clock_bound_wait {
             return Ok(None);
         }
@@ -195,28 +195,28 @@ impl Coordinator {
     }
 
     /// Performs the clock-bound wait, if it is enabled. Returns false if the deadline passed first.
-    pub(super) async fn wait_past(&self, moment: HybridTime, deadline: Time) -> bool {
+    pub(super) async fn wait_past(&self, timestamp: HybridTime, deadline: Time) -> bool {
         let mut waits = self.config.clock_bound_wait;
         waits &= !mutated("coordinator/no-clock-bound-wait");
         if !waits {
             return true;
         }
         let clock = IntervalClock::new(self.clock.clone());
-        within(&*self.clock, deadline, clock.wait_past(moment)).await.is_some()
+        within(&*self.clock, deadline, clock.wait_past(timestamp)).await.is_some()
     }
 
-    /// With the clock-bound wait, waits until the upper bound of the true time reaches `moment`. If a partition observed `moment` earlier,
-    /// all its commits would have to wait for `moment`.
-    pub(crate) async fn wait_for(&self, moment: HybridTime, deadline: Time) -> Result<(), Error> {
+    /// With the clock-bound wait, waits until the upper bound of the true time reaches `timestamp`. If a partition observed `timestamp`
+    /// earlier, all its commits would have to wait for `timestamp`.
+    pub(crate) async fn wait_for(&self, timestamp: HybridTime, deadline: Time) -> Result<(), Error> {
         if mutated("timing/future-closed") {
             return Ok(());
         }
-        while let Some(latest) = self.latest()?
-            && latest.wall() < moment.wall()
+        while let Some(latest) = self.time_upper_bound()?
+            && latest.wall() < timestamp.wall()
         {
-            let by = Duration::from_millis(moment.wall().millis_since(latest.wall()));
+            let by = Duration::from_millis(timestamp.wall().millis_since(latest.wall()));
             if by > self.config.clock_ahead_max || self.clock.now() + by > deadline {
-                return Err(Error::ClockAhead(ClockAhead { time: moment, by }));
+                return Err(Error::ClockAhead(ClockAhead { time: timestamp, by }));
             }
             sleep_until(&*self.clock, self.clock.now() + by).await;
         }

@@ -51,9 +51,9 @@ impl Locks {
         Some(HeldKey { key: access.key.clone(), holder: lock.holder.clone() })
     }
 
-    /// Returns the prepared write of `key`, if it may commit at or before `moment`.
-    pub(super) fn intent(&self, key: &Bytes, moment: HybridTime) -> Option<(Attempt, Write)> {
-        let lock = self.locks_on(key).first().filter(|lock| lock.time <= moment)?;
+    /// Returns the prepared write of `key`, if it may commit at or before `timestamp`.
+    pub(super) fn intent(&self, key: &Bytes, timestamp: HybridTime) -> Option<(Attempt, Write)> {
+        let lock = self.locks_on(key).first().filter(|lock| lock.time <= timestamp)?;
         lock.write.clone().map(|write| (lock.holder.clone(), write))
     }
 

@@ -122,7 +122,7 @@ impl Tablet {
                 Ok(Reply::Decided(Verdict::Aborted))
             }
             Step::Withdraw(name) => self.withdraw(name, limits),
-            Step::Close { moment, .. } => self.observe(moment, limits).map(|()| Reply::Done),
+            Step::Close { moment: timestamp, .. } => self.observe(timestamp, limits).map(|()| Reply::Done),
             Step::Collect(_) => Ok(Reply::Done),
         }
     }
@@ -168,23 +168,23 @@ impl Tablet {
         }
     }
 
-    fn read(&self, keys: Vec<Bytes>, moment: Option<HybridTime>) -> Answer {
+    fn read(&self, keys: Vec<Bytes>, timestamp: Option<HybridTime>) -> Answer {
         let closed = self.clock.last();
-        let mut is_open = moment.is_some_and(|moment| moment > closed);
+        let mut is_open = timestamp.is_some_and(|timestamp| timestamp > closed);
         is_open &= !mutated("tablet/open-moment-read");
-        let moment = moment.unwrap_or(HybridTime::MAX);
+        let timestamp = timestamp.unwrap_or(HybridTime::MAX);
         if is_open {
             return Answer::Open;
         }
-        if moment < self.versions.horizon() {
+        if timestamp < self.versions.horizon() {
             return Answer::Collected(self.versions.horizon());
         }
         let row = |key: Bytes| {
-            let mut intent = self.locks.intent(&key, moment);
+            let mut intent = self.locks.intent(&key, timestamp);
             if mutated("tablet/intent-hidden") {
                 intent = None;
             }
-            Row { version: self.versions.at(&key, moment), intent, key }
+            Row { version: self.versions.at(&key, timestamp), intent, key }
         };
         Answer::Rows { closed, rows: keys.into_iter().map(row).collect() }
     }
@@ -235,7 +235,7 @@ impl Queryable for Tablet {
 
     fn query(&self, query: Query) -> Answer {
         match query {
-            Query::Read { keys, moment } => self.read(keys, moment),
+            Query::Read { keys, moment: timestamp } => self.read(keys, timestamp),
             Query::Verdict(attempt) => Answer::Verdict(self.outcomes.verdict_of(&attempt)),
             Query::Holds(held_key) => Answer::Holds(self.locks.holds(&held_key.key, &held_key.holder)),
             Query::Leftovers(_) => Answer::Leftovers(self.leftovers(None)),

@@ -117,15 +117,15 @@ impl Log {
         self.apply(vec![finish], Step::Collect(Bytes::new()));
     }
 
-    fn row(&self, key: &str, moment: Option<HybridTime>) -> Result<Row, Answer> {
-        match self.tablet.query(Query::Read { keys: vec![bytes(key)], moment }) {
+    fn row(&self, key: &str, timestamp: Option<HybridTime>) -> Result<Row, Answer> {
+        match self.tablet.query(Query::Read { keys: vec![bytes(key)], moment: timestamp }) {
             Answer::Rows { mut rows, .. } => Ok(rows.remove(0)),
             other => Err(other),
         }
     }
 
-    fn value(&self, key: &str, moment: Option<HybridTime>) -> Option<Bytes> {
-        self.row(key, moment).unwrap().version.value
+    fn value(&self, key: &str, timestamp: Option<HybridTime>) -> Option<Bytes> {
+        self.row(key, timestamp).unwrap().version.value
     }
 }
 
@@ -135,7 +135,8 @@ fn read_at_timestamp_returns_version_of_own_key() {
     let first = log.write(&[put("a", "1")]);
     let second = log.write(&[put("a", "2"), put("b", "2")]);
     let third = log.write(&[delete("a")]);
-    let values = |key| [HybridTime::ZERO, first, second, third].map(|moment| log.value(key, Some(moment)));
+    let values =
+        |key| [HybridTime::ZERO, first, second, third].map(|timestamp| log.value(key, Some(timestamp)));
     assert_eq!(values("a"), [None, Some(bytes("1")), Some(bytes("2")), None]);
     assert_eq!(values("b"), [None, None, Some(bytes("2")), Some(bytes("2"))]);
     assert_eq!(values("ab"), [None, None, None, None]);
@@ -159,10 +160,10 @@ pub(crate) fn read_after_collection_and_split_matches_model_or_fails() {
         }
         let upper = Log { tablet: log.tablet.split_off(b"a\0"), ..log.clone() };
         let (mut halves, mut refused) = ([log, upper], 0);
-        for ((moment, state), key) in states.iter().flat_map(|state| KEYS.map(|key| (state, key))) {
-            match halves[usize::from(key >= "a\0")].row(key, Some(*moment)) {
+        for ((timestamp, state), key) in states.iter().flat_map(|state| KEYS.map(|key| (state, key))) {
+            match halves[usize::from(key >= "a\0")].row(key, Some(*timestamp)) {
                 Ok(row) => assert_eq!(row.version.value.as_ref(), state.get(key), "seed {seed}"),
-                Err(Answer::Collected(oldest)) if *moment < oldest => refused += 1,
+                Err(Answer::Collected(oldest)) if *timestamp < oldest => refused += 1,
                 Err(other) => panic!("seed {seed}: {other:?}"),
             }
         }
@@ -180,12 +181,12 @@ pub(crate) fn read_after_collection_and_split_matches_model_or_fails() {
 
 #[test]
 fn close_timestamp_allows_reads_and_forbids_writes() {
-    let (mut log, moment) = (Log::new(), at(NOON + 5_000));
-    assert_eq!(log.row("a", Some(moment)), Err(Answer::Open));
-    assert_eq!(log.step(Step::Close { key: bytes("a"), moment }), Reply::Done);
+    let (mut log, timestamp) = (Log::new(), at(NOON + 5_000));
+    assert_eq!(log.row("a", Some(timestamp)), Err(Answer::Open));
+    assert_eq!(log.step(Step::Close { key: bytes("a"), moment: timestamp }), Reply::Done);
     let mut upper = Log { tablet: log.tablet.split_off(b"m"), now: NOON - 100, ..log.clone() };
-    assert!(log.write(&[put("a", "1")]) > moment && upper.write(&[put("z", "1")]) > moment);
-    assert_eq!((log.value("a", Some(moment)), upper.value("z", Some(moment))), (None, None));
+    assert!(log.write(&[put("a", "1")]) > timestamp && upper.write(&[put("z", "1")]) > timestamp);
+    assert_eq!((log.value("a", Some(timestamp)), upper.value("z", Some(timestamp))), (None, None));
 }
 
 #[test]
@@ -335,15 +336,15 @@ fn split_moves_locks_with_their_keys() {
 fn command_from_next_year_changes_nothing() {
     let mut log = Log::new();
     log.write(&[put("a", "1")]);
-    let (before, moment) = (log.tablet.clone(), at(NOON + YEAR_MS));
+    let (before, timestamp) = (log.tablet.clone(), at(NOON + YEAR_MS));
     let attempt =
-        Attempt { name: TransactionName { created_at: moment, nonce: 0, primary: bytes("a") }, number: 1 };
+        Attempt { name: TransactionName { created_at: timestamp, nonce: 0, primary: bytes("a") }, number: 1 };
     let replies = [
         log.prepare(&attempt, &[put("a", "2")]),
         log.commit(&attempt, &[put("a", "2")], &[]),
         log.step(Step::Abort(attempt.clone())),
         log.step(Step::Withdraw(attempt.name.clone())),
-        log.step(Step::Close { key: bytes("a"), moment }),
+        log.step(Step::Close { key: bytes("a"), moment: timestamp }),
     ];
     log.finish(&attempt, None);
     assert!(replies.iter().all(|reply| matches!(reply, Reply::ClockAhead(_))), "{replies:?}");

@@ -38,9 +38,9 @@ impl VersionMap {
         self.versions.len()
     }
 
-    /// Returns the newest version of `key` at or before `moment`.
-    pub(super) fn at(&self, key: &Bytes, moment: HybridTime) -> Option<(HybridTime, &Write)> {
-        let ((found, time), write) = self.versions.get_prev(&(key.clone(), moment))?;
+    /// Returns the newest version of `key` at or before `timestamp`.
+    pub(super) fn at(&self, key: &Bytes, timestamp: HybridTime) -> Option<(HybridTime, &Write)> {
+        let ((found, time), write) = self.versions.get_prev(&(key.clone(), timestamp))?;
         (found == key).then_some((*time, write))
     }
 
@@ -143,9 +143,10 @@ mod tests {
                     model.insert((key.clone(), time), write);
                 }
             }
-            for moment in [old, earlier, now] {
-                let found = model.range((key.clone(), HybridTime::ZERO)..=(key.clone(), moment)).next_back();
-                assert_eq!(map.at(&key, moment), found.map(|((_, time), write)| (*time, write)));
+            for timestamp in [old, earlier, now] {
+                let found =
+                    model.range((key.clone(), HybridTime::ZERO)..=(key.clone(), timestamp)).next_back();
+                assert_eq!(map.at(&key, timestamp), found.map(|((_, time), write)| (*time, write)));
             }
             assert_eq!(map.version_count(), model.len());
             assert_eq!(map.key_count(), model.keys().map(|(key, _)| key).collect::<BTreeSet<_>>().len());

@@ -39,9 +39,9 @@ impl Versions {
         self.horizon
     }
 
-    /// Returns the newest version of `key` at or before `moment`.
-    pub(super) fn at(&self, key: &Bytes, moment: HybridTime) -> Version {
-        let found = self.values.at(key, moment);
+    /// Returns the newest version of `key` at or before `timestamp`.
+    pub(super) fn at(&self, key: &Bytes, timestamp: HybridTime) -> Version {
+        let found = self.values.at(key, timestamp);
         found.map(|(time, write)| Version::written(write.clone(), time)).unwrap_or_default()
     }
 

@@ -34,7 +34,7 @@ pub(super) struct ClientState {
     pub(super) history: History,
     /// Named transactions that clients may retry.
     names: Vec<(TransactionName, Plan)>,
-    moments: Vec<HybridTime>,
+    timestamps: Vec<HybridTime>,
     pub(super) is_over: bool,
 }
 
@@ -143,7 +143,7 @@ impl Client {
             6..=7 => self.read(None).await,
             _ => {
                 let age = self.random.below(40) as usize;
-                let earlier = self.shared_state().moments.iter().rev().nth(age).copied();
+                let earlier = self.shared_state().timestamps.iter().rev().nth(age).copied();
                 self.read(earlier.filter(|_| age < 25).or(Some(self.table.now()))).await;
             }
         }
@@ -163,8 +163,8 @@ impl Client {
         history.len() as u32 - 1
     }
 
-    fn record_response(&self, number: u32, read: Lists, moment: Option<HybridTime>) {
-        let response = Response { ended: self.process.stamp(), read, moment };
+    fn record_response(&self, number: u32, read: Lists, timestamp: Option<HybridTime>) {
+        let response = Response { ended: self.process.stamp(), read, timestamp };
         self.shared_state().history.0[number as usize].responses.push(response);
     }
 
@@ -222,17 +222,17 @@ impl Client {
         }
     }
 
-    async fn read(&mut self, moment: Option<HybridTime>) {
+    async fn read(&mut self, timestamp: Option<HybridTime>) {
         let keys = if self.random.one_in(2) { self.some_keys(3) } else { (0..KEYS).collect() };
         let names = stored(&keys);
-        let number = self.record_start(moment.is_none().then(|| self.process.stamp()), Vec::new());
-        let view = match moment {
-            Some(moment) => self.table.read_at(moment, names).await,
+        let number = self.record_start(timestamp.is_none().then(|| self.process.stamp()), Vec::new());
+        let view = match timestamp {
+            Some(timestamp) => self.table.read_at(timestamp, names).await,
             None => self.table.read(names).await,
         };
         if let Ok(view) = view {
             self.record_response(number, lists(&view, keys), Some(view.moment()));
-            self.shared_state().moments.push(view.moment());
+            self.shared_state().timestamps.push(view.moment());
         }
     }
 }

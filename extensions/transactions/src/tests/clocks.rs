@@ -16,10 +16,10 @@ const HOUR_MS: i64 = 3_600_000;
 /// Returns the lead of a host's table clock over the true time, in milliseconds.
 fn ahead_ms(world: &World, host: u64) -> i64 {
     let shown = world.sim.app(host).unwrap().table.now().wall();
-    shown.0.cast_signed() - moment_in(world, Duration::ZERO).wall().0.cast_signed()
+    shown.0.cast_signed() - timestamp_in(world, Duration::ZERO).wall().0.cast_signed()
 }
 
-fn moment_in(world: &World, time: Duration) -> HybridTime {
+fn timestamp_in(world: &World, time: Duration) -> HybridTime {
     HybridTime::at(LogTime(WALL_START.0 + (world.sim.now() + time).as_millis() as u64))
 }
 
@@ -162,9 +162,9 @@ pub(super) fn clock_bound_wait_future_partition_delays_no_other() {
 #[test]
 pub(super) fn clock_bound_wait_future_read_delays_no_writer() {
     let mut world = with_clock_bound_wait(Backend::Raft);
-    let moment = moment_in(&world, 3 * SECOND);
+    let timestamp = timestamp_in(&world, 3 * SECOND);
     let reader =
-        world.sim.spawn(1, async move |app, _| app.table.read_at(moment, PARTITION_KEYS.map(key)).await);
+        world.sim.spawn(1, async move |app, _| app.table.read_at(timestamp, PARTITION_KEYS.map(key)).await);
     world.sim.run_for(SECOND / 2);
     for host in 1..=2 {
         let began = world.sim.now();
@@ -174,7 +174,7 @@ pub(super) fn clock_bound_wait_future_read_delays_no_writer() {
     assert!(world.sim.run_until(3 * SECOND, |_| reader.is_over()));
     assert_eq!(lists(&reader.take().unwrap().unwrap(), PARTITION_KEYS), same_lists(&PARTITION_KEYS, &[1, 2]));
 
-    let beyond_the_deadline = moment_in(&world, 6 * SECOND);
+    let beyond_the_deadline = timestamp_in(&world, 6 * SECOND);
     let refused = world.on(1, async move |app| app.table.read_at(beyond_the_deadline, [key(0)]).await);
     assert!(matches!(refused, Err(Error::ClockAhead(_))), "{refused:?}");
 }
@@ -183,7 +183,7 @@ pub(super) fn clock_bound_wait_future_read_delays_no_writer() {
 pub(super) fn clock_bound_wait_future_name_delays_only_its_caller() {
     let mut world = with_clock_bound_wait(Backend::Model);
     let name = TransactionName {
-        created_at: moment_in(&world, 3 * SECOND),
+        created_at: timestamp_in(&world, 3 * SECOND),
         nonce: 1,
         primary: key(0).to_vec().into(),
     };

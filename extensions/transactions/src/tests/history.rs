@@ -50,7 +50,7 @@ pub(super) struct Response {
     pub(super) ended: u64,
     pub(super) read: Lists,
     /// The timestamp of a view, or the host's clock after a commit; `None` for a transaction that only read.
-    pub(super) moment: Option<HybridTime>,
+    pub(super) timestamp: Option<HybridTime>,
 }
 
 #[derive(Clone, Default, Debug)]
@@ -139,19 +139,19 @@ impl History {
             self.responded().filter(|(_, operation, _)| operation.appends.is_empty())
         {
             for (key, list) in &view.read {
-                lengths.extend(view.moment.map(|moment| (*key, moment, list.len())));
+                lengths.extend(view.timestamp.map(|timestamp| (*key, timestamp, list.len())));
                 for missed in &last[key][list.len()..] {
                     let Some(commit) = responses[*missed as usize] else { continue };
                     let message = || format!("{number} misses {missed} in {key}: {reader:?}, {commit:?}");
                     require(reader.began.is_none_or(|began| began < commit.ended), Property::Fresh, message)?;
-                    require(view.moment < commit.moment, Property::Moments, message)?;
+                    require(view.timestamp < commit.timestamp, Property::Moments, message)?;
                 }
             }
         }
         lengths.sort_unstable();
         lengths.windows(2).filter(|two| two[0].0 == two[1].0).try_for_each(|two| {
             let fits = if two[0].1 == two[1].1 { two[0].2 == two[1].2 } else { two[0].2 <= two[1].2 };
-            require(fits, Property::Moments, || format!("(key, moment, length): {two:?}"))
+            require(fits, Property::Moments, || format!("(key, timestamp, length): {two:?}"))
         })
     }
 
@@ -194,8 +194,8 @@ fn require_order(successors: &[Vec<usize>], property: Property) -> Result<(), Vi
 /// Returns an operation that ran from `began` to `ended`, read the given lists of keys 0 and 1, and appended to `appends`.
 fn completed_operation(began: u64, ended: u64, read: [Option<&[u32]>; 2], appends: &[Key]) -> Operation {
     let read = (0..).zip(read).filter_map(|(key, list)| Some((key, list?.to_vec()))).collect();
-    let moment = (!appends.is_empty()).then_some(HybridTime::MAX);
-    let responses = vec![Response { ended, read, moment }];
+    let timestamp = (!appends.is_empty()).then_some(HybridTime::MAX);
+    let responses = vec![Response { ended, read, timestamp }];
     Operation { began: Some(began), appends: appends.to_vec(), responses, is_denied: false }
 }
 
@@ -239,7 +239,7 @@ fn checker_each_anomaly_violates_its_property() {
     );
     let at_zero = |list| {
         let mut view = completed_operation(0, 4, [list, None], &[]);
-        view.responses[0].moment = Some(HybridTime::ZERO);
+        view.responses[0].timestamp = Some(HybridTime::ZERO);
         view
     };
     assert_eq!(

@@ -208,13 +208,13 @@ fn clock_a_year_behind_catches_up() {
 fn isolated_replica_serves_closed_timestamp() {
     let mut world = world(Backend::Raft);
     append(&mut world, 1, 1, &[0]).unwrap();
-    let moment = world.sim.app(1).unwrap().table.now();
+    let timestamp = world.sim.app(1).unwrap().table.now();
     append(&mut world, 1, 2, &[0]).unwrap();
     world.sim.run_for(SECOND / 2);
     let map = world.sim.app(1).unwrap().partitions.unwrap().map();
     (1..=HOSTS).for_each(|host| world.sim.isolate(host));
     for host in map.placement(map.group_of(&key(0)).unwrap()).unwrap().hosts() {
-        let view = world.on(host.0, move |app| async move { app.table.read_at(moment, [key(0)]).await });
+        let view = world.on(host.0, move |app| async move { app.table.read_at(timestamp, [key(0)]).await });
         assert_eq!(lists(&view.unwrap(), [0]), same_lists(&[0], &[1]));
     }
     assert!(
@@ -224,7 +224,7 @@ fn isolated_replica_serves_closed_timestamp() {
 
     world.sim.heal();
     world.sim.run_for(8 * SECOND);
-    let view = world.on(1, move |app| async move { app.table.read_at(moment, [key(0)]).await });
+    let view = world.on(1, move |app| async move { app.table.read_at(timestamp, [key(0)]).await });
     assert!(matches!(view, Err(Error::Collected { .. })), "{view:?}");
 }
 

@@ -26,14 +26,15 @@ impl IntervalClock {
         self.0.wall_bound().filter(|bound| bound.earliest <= bound.latest)
     }
 
-    /// Waits until `moment` is certainly in the past. From then on, [`WallInterval::latest`] exceeds `moment` on every clock with a correct bound.
+    /// Waits until `timestamp` is certainly in the past. From then on, [`WallInterval::latest`] exceeds `timestamp` on every clock
+    /// with a correct bound.
     ///
     /// Keeps waiting while there is no bound.
-    pub async fn wait_past(&self, moment: HybridTime) {
+    pub async fn wait_past(&self, timestamp: HybridTime) {
         loop {
             let left = match self.now() {
-                Some(now) if now.earliest > moment.wall() => return,
-                Some(now) => Duration::from_millis(moment.wall().millis_since(now.earliest) + 1),
+                Some(now) if now.earliest > timestamp.wall() => return,
+                Some(now) => Duration::from_millis(timestamp.wall().millis_since(now.earliest) + 1),
                 None => POLL_INTERVAL,
             };
             sleep_until(&*self.0, self.0.now() + left.min(POLL_INTERVAL)).await;

@@ -159,8 +159,8 @@ fn wait_past_ends_only_once_lower_bound_passes_timestamp() {
     let bounded = BoundedClock::new(manual.clone(), 0, YEAR);
     let clock = IntervalClock::new(Arc::new(bounded.clone()));
     bounded.report(ms(6));
-    let moment = HybridTime::at(clock.now().unwrap().latest).next();
-    let mut wait = pin!(clock.wait_past(moment));
+    let timestamp = HybridTime::at(clock.now().unwrap().latest).next();
+    let mut wait = pin!(clock.wait_past(timestamp));
     for passed in 0..=14 {
         manual.set(ms(passed), NOON + passed);
         assert_eq!(wait.as_mut().now_or_never(), None, "after {passed} ms");
@@ -169,7 +169,7 @@ fn wait_past_ends_only_once_lower_bound_passes_timestamp() {
     assert_eq!(wait.now_or_never(), Some(()));
 
     bounded.retract();
-    let mut wait = pin!(clock.wait_past(moment));
+    let mut wait = pin!(clock.wait_past(timestamp));
     assert_eq!(wait.as_mut().now_or_never(), None);
     manual.set(ms(1000), NOON + 1000);
     bounded.report(ms(6));

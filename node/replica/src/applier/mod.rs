@@ -236,7 +236,7 @@ impl<S: StateMachine> Applier<S> {
         ApplyContext { index: entry.index, offset, time: self.time }
     }
 
-    /// Applies 1 command of a session, and returns its response.
+    /// Applies a command of a session, and returns its response.
     fn apply_command(&mut self, at: ApplyContext, command: Bytes) -> Result<S::Response, Failure> {
         let (machine, mut only_response) = (&mut self.machine, None);
         catch_panic(|| {

@@ -6,9 +6,11 @@
 //!
 //! **Invariant:** a request of a tracked incarnation is accepted at most once. An incarnation is evicted only after requests from
 //! `INCARNATIONS_MAX` other incarnations of the same node have arrived since its last request. A node is evicted only if it is not a
-//! member. A late duplicate takes effect only if this node still leads the generation that the request names. So the duplicate would have
-//! to stay in the network while its sender restarts that often and sends a request each time, all under the same leader. No client waits
-//! for its response, because the requesting process is gone.
+//! member.
+//!
+//! A duplicate from an evicted incarnation is not detected. It takes effect only if this node still leads the generation (term or ballot)
+//! in the request. So the duplicate would have to stay in the network while its sender restarts `INCARNATIONS_MAX` times and sends a
+//! request each time, all under the same leader. No client waits for its response, because the requesting process is gone.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -107,7 +107,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Requests a read index for all queued reads, with 1 round for lease reads and 1 for the other reads.
+    /// Requests a read index for all queued reads, with one round for lease reads and another for the other reads.
     pub(crate) fn begin_reads(&mut self) {
         let generation = self.cx.engine_status.generation;
         self.requests.reads.retry_stale_rounds(self.cx.now, generation);

@@ -140,7 +140,7 @@ fn voter_replacement_with_leader_crash_at_any_step_recovers() {
             let leader = cluster.leader().unwrap_or(leader);
             cluster.propose(leader);
             cluster.run(timing().heartbeat * 4);
-            assert!(cluster.committed.len() > before, "window {window}, moment {crash_step}");
+            assert!(cluster.committed.len() > before, "window {window}, crash step {crash_step}");
         }
     }
 }

@@ -29,7 +29,7 @@ pub fn assert_golden_bytes<M: Message + PartialEq + Debug>(messages: &[M], golde
     }
 }
 
-/// Asserts that each message round-trips, and that truncated input and trailing bytes are rejected. Input with 1 changed byte must be
+/// Asserts that each message round-trips, and that truncated input and trailing bytes are rejected. Input with a single changed byte must be
 /// rejected, or decode to a message that encodes to the same input.
 pub fn assert_strict_decoding<M: Message + PartialEq + Debug>(messages: &[M]) {
     for message in messages {

@@ -69,7 +69,7 @@ struct ResponseBuilder {
 }
 
 impl ResponseBuilder {
-    /// Converts the next `count` results, which belong to 1 transaction. A nested transaction's result is followed by those of its operations.
+    /// Converts the next `count` results, which belong to the same transaction. A nested transaction's result is followed by those of its operations.
     fn take(&mut self, count: usize) -> Vec<ResponseOp> {
         let mut responses = Vec::new();
         let end = self.results.len().saturating_sub(count);

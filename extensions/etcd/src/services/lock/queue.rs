@@ -39,7 +39,7 @@ pub(crate) struct Holder {
     pub(crate) revision: Revision,
 }
 
-/// Guard for 1 pending request. If the last request for a key is dropped before it acquires the lock, the key is deleted, provided that
+/// Guard for a pending request. If the last request for a key is dropped before it acquires the lock, the key is deleted, provided that
 /// a pending request created the key.
 struct QueueGuard {
     member: Member,

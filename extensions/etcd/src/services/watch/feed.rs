@@ -1,4 +1,4 @@
-//! [`Feed`]: turns a watch on the store into responses for 1 or more watchers.
+//! [`Feed`]: turns a watch on the store into responses for one or more watchers.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,7 +12,7 @@ use crate::services::watch::batch::{ResponseBatch, event_bytes};
 use crate::wire::WatchCreateRequest;
 use crate::wire::watch_create_request::FilterType;
 
-/// Maximum size of the events in 1 response, unless a single revision is larger.
+/// Maximum size of the events in a response, unless a single revision is larger.
 const RESPONSE_BYTES: u64 = 1 << 20;
 /// Maximum size of a fragment, for clients that accept fragments, unless a single event is larger.
 const FRAGMENT_BYTES_MAX: u64 = 2 << 20;
@@ -134,7 +134,7 @@ impl Stream for Feed {
     }
 }
 
-/// Splits events into responses of bounded size. The events of 1 revision stay together, unless the client accepts fragments.
+/// Splits events into responses of bounded size. The events of a revision stay together, unless the client accepts fragments.
 fn split_into_responses(events: Vec<Event>, accepts_fragments: bool) -> Vec<ResponseBatch> {
     let mut last = ResponseBatch { events: Vec::with_capacity(events.len()), ..ResponseBatch::default() };
     let mut responses = Vec::new();

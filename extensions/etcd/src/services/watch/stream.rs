@@ -1,4 +1,4 @@
-//! [`WatchStream`]: handles the requests of 1 watch stream, and yields its responses.
+//! [`WatchStream`]: handles the requests of a watch stream, and yields its responses.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -38,7 +38,7 @@ const WATCHER_BYTES: usize = 1 << 10;
 /// The start of the range of a watcher with an empty key.
 const SMALLEST_KEY: Bytes = Bytes::from_static(b"\0");
 
-/// The responses of 1 watch stream. The stream is polled only when the client can receive more, so a slow client holds nothing but its
+/// The responses of a watch stream. The stream is polled only when the client can receive more, so a slow client holds nothing but its
 /// position in the history.
 pub(super) struct WatchStream {
     member: Member,

@@ -1,4 +1,4 @@
-//! [`Watchers`]: the watchers of 1 stream, by ID.
+//! [`Watchers`]: the watchers of a stream, by ID.
 //!
 //! Watchers with the same options and start revision are coalesced, unless they accept fragments: they share 1 [`Feed`], whose events are
 //! encoded once.
@@ -13,7 +13,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::services::watch::feed::{Feed, FeedHandle, FeedId, FeedUpdate, WatchOptions};
 
-/// The watchers of 1 stream.
+/// The watchers of a stream.
 #[derive(Default)]
 pub(super) struct Watchers {
     feeds: SelectAll<Feed>,
@@ -27,7 +27,7 @@ pub(super) struct Watchers {
     next_id: i64,
 }
 
-/// The watchers that share 1 feed.
+/// The watchers that share a feed.
 struct Group {
     options: WatchOptions,
     feed: FeedHandle,
@@ -76,7 +76,7 @@ impl Watchers {
         self.next_feed += 1;
         let (feed, handle) = Feed::new(id, &options, watches.watch(options.range.clone(), Some(first)));
         self.feeds.push(feed);
-        // Fragmenting watchers are not coalesced, because clients expect the fragments for 1 watcher consecutively.
+        // Fragmenting watchers are not coalesced, because clients expect the fragments for a watcher consecutively.
         if !options.accepts_fragments {
             self.joinable.insert(options.clone(), id);
         }

@@ -44,7 +44,7 @@ impl<F: Read + Seek> Reader<F> {
     /// Opens the database in the first `file_bytes` of the file, and reads its list of buckets.
     pub(in crate::snapshot) fn open(mut file: F, file_bytes: u64) -> io::Result<Self> {
         let first = Meta::read(&mut file, 0, file_bytes)?;
-        // bbolt accepts a file with 1 valid meta page. That page may be the older, which would roll revisions back unnoticed.
+        // bbolt accepts a file with a single valid meta page. That page may be the older, which would roll revisions back unnoticed.
         let second = Meta::read(&mut file, first.page_bytes, file_bytes)?;
         let meta = if second.transaction > first.transaction { second } else { first };
         if meta.pages > file_bytes / meta.page_bytes {

@@ -8,6 +8,10 @@ use consensus_api::{NodeId, Prng};
 use super::*;
 
 const PAGE: usize = 4096;
+/// Offset in a branch page of the first element's child page ID.
+const FIRST_CHILD_AT: usize = HEADER_BYTES + 8;
+/// Offset in a leaf page of the first element's value length.
+const FIRST_VALUE_LENGTH_AT: usize = HEADER_BYTES + 12;
 
 type Entries = Vec<(Bytes, Bytes)>;
 
@@ -62,7 +66,8 @@ fn pages(file: &[u8]) -> Vec<(usize, u16, u16)> {
 fn branch_levels(file: &[u8]) -> usize {
     let is_branch = |at: &usize| (&file[at + 8..]).get_u16_le() == BRANCH;
     let root = pages(file).into_iter().map(|(at, ..)| at).rfind(is_branch);
-    let child = |at: &usize| Some((&file[at + 24..]).get_u64_le() as usize * PAGE).filter(is_branch);
+    let child =
+        |at: &usize| Some((&file[at + FIRST_CHILD_AT..]).get_u64_le() as usize * PAGE).filter(is_branch);
     std::iter::successors(root, child).count()
 }
 
@@ -115,7 +120,7 @@ fn read_truncated_file_fails() {
 fn read_cyclic_branch_fails() {
     let mut file = written(&entries(&mut Prng::of(3, NodeId(1)), 200, 1), PAGE);
     let (at, ..) = pages(&file).into_iter().find(|(_, kind, _)| *kind == BRANCH).unwrap();
-    file[at + 24..at + 32].copy_from_slice(&((at / PAGE) as u64).to_le_bytes());
+    file[at + FIRST_CHILD_AT..][..8].copy_from_slice(&((at / PAGE) as u64).to_le_bytes());
     assert!(read(&file).unwrap_err().to_string().contains("is used twice"));
 }
 
@@ -124,6 +129,6 @@ fn read_overlapping_entries_fails() {
     let entry = |key: &'static str, bytes| (Bytes::from(key), Bytes::from(vec![7; bytes]));
     let mut file = written(&vec![entry("a", 0), entry("b", 3000)], PAGE);
     let (at, ..) = pages(&file).into_iter().find(|(_, kind, count)| (*kind, *count) == (LEAF, 2)).unwrap();
-    file[at + 28..at + 32].copy_from_slice(&3000_u32.to_le_bytes());
+    file[at + FIRST_VALUE_LENGTH_AT..][..4].copy_from_slice(&3000_u32.to_le_bytes());
     assert!(read(&file).is_err());
 }

@@ -1,6 +1,6 @@
 //! [`Writer`]: produces a bbolt file sequentially, in chunks.
 //!
-//! Each tree is built bottom-up, and a page is written before its parent, so the writer holds only 1 unfinished page per level. The meta
+//! Each tree is built bottom-up, and a page is written before its parent, so the writer holds only a single unfinished page per level. The meta
 //! pages come first but refer to the last page. A first pass, which only counts pages, determines its ID.
 
 use std::collections::VecDeque;
@@ -77,7 +77,7 @@ impl Writer {
         self.pages.unsent.as_mut().map(mem::take).unwrap_or_default()
     }
 
-    /// Adds 1 entry or finishes 1 tree. Returns false if nothing was left to do.
+    /// Adds an entry or finishes a tree. Returns false if nothing was left to do.
     fn step(&mut self) -> bool {
         let Some(mut root_tree) = self.root_tree.take() else { return false };
         let Some(bucket) = self.buckets.front_mut() else {

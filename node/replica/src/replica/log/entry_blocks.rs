@@ -24,7 +24,7 @@ pub(crate) struct EntryBlocks {
     scratch: BytesMut,
 }
 
-/// Consecutive entries, encoded for 1 frame.
+/// Consecutive entries, encoded for a single frame.
 #[derive(Clone, Debug)]
 pub(crate) struct Block {
     pub(crate) first: Index,

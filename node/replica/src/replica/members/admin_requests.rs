@@ -230,7 +230,7 @@ impl AdminRequests {
     }
 
     /// Shortens the deadlines of requests whose leader was deposed. A deposed leader reports no outcome. The new leader reports it only if
-    /// the change reached the log, which shows as a joint membership. Once the membership is not joint, a request waits for 1 more request
+    /// the change reached the log, which shows as a joint membership. Once the membership is not joint, a request waits for another request
     /// timeout.
     fn update_deadlines(&mut self, effective: &Membership, cx: &Context) {
         let engine_status = cx.engine_status;
@@ -328,7 +328,7 @@ mod tests {
     use super::*;
     use crate::replica::context::tests::context;
 
-    /// Returns a node that has forwarded 1 request to the leader, with the request's sequence number.
+    /// Returns a node that has forwarded a request to the leader, with the request's sequence number.
     fn forwarded() -> (AdminRequests, u64, Context) {
         let (mut requests, mut cx) = (AdminRequests::new(), context(2));
         requests.queue(AdminRequest::Promote { node: NodeId(3) }, false, 7, &cx);

@@ -50,7 +50,7 @@ struct Queued<P> {
     deadline: Time,
 }
 
-/// The commands of 1 entry, with their tickets and deadlines.
+/// The commands of an entry, with their tickets and deadlines.
 #[derive(Debug)]
 pub(crate) struct ProposalBatch<P> {
     kind: EntryKind,

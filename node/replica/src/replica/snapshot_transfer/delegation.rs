@@ -1,6 +1,6 @@
 //! [`Delegations`]: snapshots that followers send on behalf of the leader, to save the leader's disk and network bandwidth.
 //!
-//! The leader delegates a transfer to 1 follower, and expects progress reports. The follower sends its own newest snapshot, if that reaches
+//! The leader delegates a transfer to a follower, and expects progress reports. The follower sends its own newest snapshot, if that reaches
 //! the start of the leader's log. The receiver accepts chunks from any sender, keeps the senders' chunks separate, and installs the first
 //! complete snapshot. So a failure of the follower costs only time: the leader then sends the snapshot itself.
 

@@ -1,7 +1,7 @@
 //! [`Transfers`]: the sending side of snapshot transfers.
 //!
 //! Each peer gets 1 chunk at a time: a chunk is read, sent and acknowledged before the next chunk is read. So a transfer needs the memory
-//! of 1 chunk, and a receiver that restarts reports where to resume. The timeout adapts to the measured time per chunk, so a rate-limited
+//! of a single chunk, and a receiver that restarts reports where to resume. The timeout adapts to the measured time per chunk, so a rate-limited
 //! lane causes no retransmissions.
 
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ pub(crate) struct Transfers {
     sending: BTreeMap<NodeId, Sending>,
 }
 
-/// The state of 1 outgoing transfer.
+/// The state of an outgoing transfer.
 #[derive(Debug)]
 struct Sending {
     /// The index of the snapshot. `None` until the first chunk has been read.

@@ -32,7 +32,7 @@ fn original() -> State {
     state
 }
 
-/// Restores the state as a cluster with 1 member.
+/// Restores the state as a single-member cluster.
 async fn restored(state: &State) -> (Member, TempDir) {
     let directory = TempDir::new().unwrap();
     let mut backup = Vec::new();

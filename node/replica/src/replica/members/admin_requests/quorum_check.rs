@@ -28,7 +28,7 @@ pub(crate) struct QuorumChecks {
     last_probe: Time,
 }
 
-/// The check for 1 admin request.
+/// The check for an admin request.
 #[derive(Debug)]
 pub(crate) struct QuorumCheck {
     pub(crate) id: ProposalId,
