@@ -1,7 +1,8 @@
 //! Measures durable writes of 256 clients over a growing number of groups, and the latency of an idle group beside a heavily loaded group.
 //!
 //! The 3 hosts and their clients share this process and one disk. The hosts use TCP and the default configuration. Each host has a runtime with
-//! a single thread, which also runs the clients of the groups that the host leads. With `--workers N`, all hosts share one runtime with N threads.
+//! a single thread, which also runs the clients of the groups that the host leads. With `--workers N`, all hosts share one
+//! runtime with N threads.
 //!
 //! `cargo bench --bench groups -- [--millis 2000] [--rounds 5] [--groups-max 1024] [--only GROUPS] [--workers N]`
 

@@ -34,7 +34,8 @@ impl Queryable for Sum {
     }
 }
 
-/// An endpoint that opens only a single session and fails every command with `SessionExpired`. The first command fails after `FIRST_REPLY_DELAY`.
+/// An endpoint that opens only a single session and fails every command with `SessionExpired`. The first command fails after
+/// `FIRST_REPLY_DELAY`.
 #[derive(Default)]
 struct ExpiringSessions {
     opened: AtomicU64,

@@ -1,4 +1,5 @@
-//! The ceiling: a no-op gRPC server that gives an upper bound for throughput. It uses the same crates as a member and, like a member, a single thread.
+//! The ceiling: a no-op gRPC server that gives an upper bound for throughput. It uses the same crates as a member and, like a
+//! member, a single thread.
 //! It responds to puts and gets immediately and stores nothing. For each put, all its watchers get the same event, which is encoded once.
 
 use std::convert::Infallible;

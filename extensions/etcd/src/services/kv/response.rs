@@ -69,7 +69,8 @@ struct ResponseBuilder {
 }
 
 impl ResponseBuilder {
-    /// Converts the next `count` results, which belong to the same transaction. A nested transaction's result is followed by those of its operations.
+    /// Converts the next `count` results, which belong to the same transaction. A nested transaction's result is followed by
+    /// those of its operations.
     fn take(&mut self, count: usize) -> Vec<ResponseOp> {
         let mut responses = Vec::new();
         let end = self.results.len().saturating_sub(count);
