@@ -10,7 +10,7 @@ use quorate::local::LocalNetwork;
 use quorate::machine::{Failure, Index, SerdeSnapshot};
 use quorate::storage::SessionOp;
 use quorate::{
-    ApplyContext, Error, FileLog, Node, NodeConfig, StartError, StateMachine, Status, snapshot_with_serde,
+    ApplyContext, Error, FileLog, Node, NodeConfig, StartError, StateMachine, snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};
 use tests::nodes::{local_node, lone_node};
@@ -142,11 +142,15 @@ pub(crate) async fn unreadable_snapshot_prevents_log_compaction<E: Engine>() {
         }
         let refused = node.take_snapshot().await.unwrap_err();
         assert!(refused.to_string().contains("its last field is missing"), "{refused}");
-        let Status { snapshot, notes, .. } = node.status();
-        assert_eq!(snapshot, Index(0), "the log is not compacted");
-        let has_warning =
-            notes.iter().any(|note| note.contains("the log keeps growing") && note.contains("missing"));
-        assert!(has_warning, "{notes:?}");
+        // The status may lag behind the response.
+        let is_warning = |note: &String| note.contains("the log keeps growing") && note.contains("missing");
+        let mut status = node.watch();
+        let warned = status.wait_for(|status| status.notes.iter().any(is_warning));
+        tokio::time::timeout(std::time::Duration::from_secs(60), warned)
+            .await
+            .expect("the node warns")
+            .unwrap();
+        assert_eq!(node.status().snapshot, Index(0), "the log is not compacted");
         node.shutdown().await;
     }
 }

@@ -105,11 +105,18 @@ mod tests {
     use tokio::sync::oneshot;
 
     use super::*;
+    use quorate::NodeConfig;
+    use quorate::config::ApplyOn;
+    use quorate::engine::DefaultEngine;
+    use quorate::local::cluster_with_config;
 
     /// A blocking read occupies the state machine, as a restore would.
     #[tokio::test]
     async fn info_with_busy_state_machine_omits_key_count() {
-        let [node] = quorate::local::cluster(Store::default).expect("a cluster in this process");
+        // A large store runs on a thread.
+        let config = NodeConfig::default().apply_on(Some(ApplyOn::Thread));
+        let [node] =
+            cluster_with_config::<DefaultEngine, _, 1>(Store::default, &config).expect("the node starts");
         let (begins, begun) = oneshot::channel();
         let (ends, end) = mpsc::channel::<()>();
         let busy = node.read_at(ReadLevel::AtLeast(Index::ZERO), move |_| {
