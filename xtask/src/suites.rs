@@ -125,7 +125,7 @@ pub(crate) fn on_engine(project: &Project, engine: &str) -> Result<()> {
 /// Runs the documentation tests, which nextest cannot run.
 pub(crate) fn doctests(project: &Project) -> Result<()> {
     let TestBuild { sh, arguments, .. } = TestBuild::new(project)?;
-    Ok(cmd!(sh, "cargo test -q {arguments...} --doc").run()?)
+    Ok(cmd!(sh, "cargo test -q --no-fail-fast {arguments...} --doc").run()?)
 }
 
 /// Runs the ignored tests of all suites that no step of [`simulation`](crate::simulation) runs.
@@ -152,5 +152,5 @@ pub(crate) fn single_engine_build(project: &Project, engine: &str) -> Result<()>
     let packages = ["--package=quorate", "--package=quorate-tests", "--package=quorate-kv"];
     let arguments = [&packages[..], &["--no-default-features", &features]].concat();
     run_tests(&sh, &arguments, Which::Default)?;
-    Ok(cmd!(sh, "cargo test -q {arguments...} --doc").run()?)
+    Ok(cmd!(sh, "cargo test -q --no-fail-fast {arguments...} --doc").run()?)
 }

@@ -14,7 +14,7 @@
 //!     let config = DiscoveryConfig::default().expected(3).secret(Some(secret.clone()));
 //!     let discovery = config.start("orders", seeds, "0.0.0.0:7000", "/var/lib/orders").await?;
 //!
-// waits for the other machines
+//!     let assignment = discovery.assignment().await?; // waits for the other machines
 //!     let transport = Tcp::listen("0.0.0.0:7000").await?.with_peers(assignment.node, assignment.peers).with_secret(secret);
 //!     let builder = Node::builder("orders", assignment.node, assignment.members, state)
 //!         .engine::<Raft>()
