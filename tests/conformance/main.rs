@@ -4,9 +4,9 @@ mod broken;
 mod engines_and_machines;
 mod reopenable_log;
 
-use quorate::client::Secret;
 use quorate::config::{FileLogConfig, TcpConfig};
 use quorate::local::{LocalNetwork, MemoryLog};
+use quorate::transport::Secret;
 use quorate::{FileLog, NodeId, Tcp};
 use storage_file::simulated::{Faults, SimulatedDisk};
 use testkit::conformance;

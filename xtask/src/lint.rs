@@ -90,16 +90,31 @@ pub(crate) fn clippy_outside(project: &Project) -> Result<()> {
     Ok(())
 }
 
-/// Runs clippy on the library with each feature alone.
+/// Runs clippy on the library with each feature alone, and on each program alone.
 pub(crate) fn features(project: &Project) -> Result<()> {
-    with_each_feature(project, &["-p", "quorate"])
+    with_each_feature(project, &["-p", "quorate"])?;
+    each_alone(project, ["quorate-kv", "quorate-etcd", "quorate-cli"], &[])
 }
 
-/// Runs clippy with each feature alone on all packages that forward the library's features.
+/// Runs clippy on each package alone. In a build of the whole workspace, a package can use a feature that only another package enables.
+fn each_alone<'a>(
+    project: &Project,
+    packages: impl IntoIterator<Item = &'a str>,
+    targets: &[&str],
+) -> Result<()> {
+    let sh = shell(project)?;
+    for package in packages {
+        cmd!(sh, "cargo clippy -q -p {package} {targets...} {DENY_WARNINGS...}").run()?;
+    }
+    Ok(())
+}
+
+/// Runs clippy with each feature alone on all packages that forward the library's features, and on each package alone.
 pub(crate) fn features_of_all_targets(project: &Project) -> Result<()> {
     let packages = ["quorate", "quorate-tests", "benches", "examples", "quorate-kv"];
     let selection: Vec<_> = packages.iter().flat_map(|name| ["-p", name]).chain(["--all-targets"]).collect();
-    with_each_feature(project, &selection)
+    with_each_feature(project, &selection)?;
+    each_alone(project, project.packages().iter().map(|package| package.name.as_str()), &["--all-targets"])
 }
 
 fn with_each_feature(project: &Project, selection: &[&str]) -> Result<()> {

@@ -50,7 +50,7 @@ const STEPS: &[Step] = &[
     step(Ci, Background, "dependencies", lint::dependencies, "cargo-deny: licences, sources and duplicate versions"),
     step(Ci, Background, "workflow", lint::workflow, "actionlint on the GitHub Actions workflow"),
     step(Ci, Background, "clippy", lint::clippy, "clippy on the workspace with all features"),
-    step(Ci, Background, "features", lint::features, "clippy on the library with each feature alone"),
+    step(Ci, Background, "features", lint::features, "clippy on the library with each feature alone, and on each program alone"),
     step(Ci, Background, "rustdoc", lint::rustdoc, "the API documentation, without warnings"),
     step(Ci, Background, "clippy-outside", lint::clippy_outside, "clippy on the fixtures and on the benchmarks of peers"),
     step(Ci, Foreground, "readme", suites::readme, "the README's test command and example, with the default settings"),
@@ -62,7 +62,7 @@ const STEPS: &[Step] = &[
     step(Ci, Foreground, "released", outside::released, "programs, data and protocols of released versions"),
     step(Ci, Foreground, "outside", outside::from_git, "the manual's first service, with quorate from a git URL"),
 
-    step(Full, Background, "features-all-targets", lint::features_of_all_targets, "clippy on tests, examples and benchmarks with each feature alone"),
+    step(Full, Background, "features-all-targets", lint::features_of_all_targets, "clippy on tests, examples and benchmarks with each feature alone, and on each package alone"),
     step(Full, Background, "platforms", platforms::check, "the oldest supported Rust, for Linux, macOS and Windows"),
     step(Full, Background, "proofs", simulation::proofs, "model checking and all simulation tests, optimised"),
     step(Full, Background, "simulation-long", simulation::long, "more seeds of clusters and of hosts on each engine"),

@@ -4,7 +4,7 @@
 //! ```no_run
 //! use std::error::Error;
 //!
-//! use quorate::client::Secret;
+//! use quorate::transport::Secret;
 //! use quorate::{FileLog, Node, Raft, StateMachine, Tcp};
 //! use quorate_discovery::DiscoveryConfig;
 //!

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate::admin::Membership;
-use quorate::client::Secret;
 use quorate::config::{FileLogConfig, RecoveryMode};
+use quorate::transport::Secret;
 use quorate::{FileLog, Node, NodeConfig, NodeId, Raft, Tcp};
 use quorate_discovery::{Discovery, DiscoveryConfig, Machine};
 use tempfile::TempDir;

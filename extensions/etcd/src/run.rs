@@ -9,7 +9,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::join;
-use quorate::client::Secret;
+use quorate::transport::Secret;
 use quorate::transport::TransportError;
 use quorate::{FileLog, MultiPaxos, Node, Paxos, Raft, StartError, Tcp};
 use quorate_etcd::{PortServices, Server, State, Tls};

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate::client::Secret;
 use quorate::config::FileLogConfig;
+use quorate::transport::Secret;
 use quorate::{FileLog, Node, Raft, Tcp};
 use quorate_discovery::{Discovery, DiscoveryConfig, Machine};
 use tests::sum::Sum;
