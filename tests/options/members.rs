@@ -206,6 +206,9 @@ fn problem<E: Engine>(what: &str, options: &NodeConfig, engine: &E::Options) -> 
 }
 
 const FRAME_BYTES_MAX: usize = 16 << 20;
+/// A membership change of Multi-Paxos fills the whole window. With a single entry in each frame, the largest window takes many minutes, so
+/// only the test of the range bounds uses it.
+const RANDOM_WINDOW_MAX: u128 = 20_000;
 
 /// Sets 1 option at a time to each bound of its range. Skips values that conflict with the defaults of other options.
 pub(crate) fn cluster_with_options_at_range_bounds_works<E: Engine>() {
@@ -232,7 +235,10 @@ pub(crate) fn cluster_with_random_valid_options_works<E: Engine>() {
     for seed in seeds() {
         let mut random = Random::new(seed);
         let (options, engine) = loop {
-            let mut choose = |option, range| random.one_in(4).then(|| drawn(&mut random, option, &range));
+            let mut choose = |option, range| {
+                let value = random.one_in(4).then(|| drawn(&mut random, option, &range))?;
+                Some(if option == "window_entries_max" { value.min(RANDOM_WINDOW_MAX) } else { value })
+            };
             let (options, engine) = (NodeConfig::default().choose(&mut choose), choose_for::<E>(&mut choose));
             if options.check_with_transport(FRAME_BYTES_MAX).is_ok() {
                 break (options, engine);
