@@ -16,9 +16,9 @@ use crate::harness::ledger::{Ledger, member, number, single_node};
 use tests::stop;
 
 /// Opens a file log whose free disk space `plan` controls.
-fn log_on(plan: &FaultPlan, dir: &Path) -> FileLog {
+fn log_on(plan: &FaultPlan, dir: &Path, segment_bytes: u64) -> FileLog {
     let directory = Arc::new(RealFolder::open(dir).unwrap());
-    let config = FileLogConfig::default().segment_bytes(64 << 10);
+    let config = FileLogConfig::default().segment_bytes(segment_bytes);
     FileLog::open_in_with_config(plan.over(directory), config).unwrap()
 }
 
@@ -49,7 +49,7 @@ async fn fill(node: &Node<Ledger>) -> u64 {
 pub(crate) async fn full_disk_refuses_writes_until_space_is_freed<E: Engine>() {
     let dir = tempfile::tempdir().unwrap();
     let plan = FaultPlan::default();
-    let start = || single_node::<E>(log_on(&plan, dir.path()), &NodeConfig::default());
+    let start = || single_node::<E>(log_on(&plan, dir.path(), 64 << 10), &NodeConfig::default());
     let node = start();
     node.propose(number(0)).await.unwrap();
     plan.set_room(Some(1 << 20));
@@ -81,7 +81,9 @@ impl Trio {
         let (dir, network) = (tempfile::tempdir().unwrap(), LocalNetwork::new());
         let plans = [(); 3].map(|()| FaultPlan::default());
         let nodes = [1, 2, 3].map(|id| {
-            let log = log_on(&plans[id as usize - 1], &dir.path().join(id.to_string()));
+            // A log learns that its disk is full when a thread preallocates the next segment. That must happen before the current segment
+            // is full, also on a loaded machine.
+            let log = log_on(&plans[id as usize - 1], &dir.path().join(id.to_string()), 512 << 10);
             member::<E, _>(&network, id, log, &NodeConfig::default())
         });
         let leader = nodes[0].wait_for_leader().await.unwrap().0 as usize - 1;
@@ -97,7 +99,7 @@ impl Trio {
 }
 
 /// Waits until the follower has written all committed entries, or refuses entries. The entries in flight at that time must fit into a
-/// quarter of a segment, which is only a few commands with these small segments.
+/// quarter of a segment.
 async fn wait_for_follower(follower: &Node<Ledger>) {
     let mut status = follower.watch();
     let refuses = |status: &Status| status.notes.iter().any(|note| note.contains("the reserve included"));
