@@ -159,16 +159,19 @@ pub mod admin;
 #[cfg(feature = "__engine")]
 mod auto_engine;
 pub mod backup;
+pub mod changes;
 #[cfg(feature = "client")]
 pub mod client;
 mod compat;
 pub mod config;
+pub mod disk;
 pub mod engine;
 #[cfg(all(feature = "raft", feature = "tcp", feature = "file", feature = "client"))]
 pub mod guide;
 pub mod host;
 pub mod local;
 pub mod machine;
+pub mod outbox;
 pub mod runtime;
 pub mod storage;
 pub mod transport;
@@ -208,7 +211,8 @@ compat::released_root_paths!();
 /// | purpose | methods |
 /// |---|---|
 /// | apply a command, or several atomically | [`propose`](runtime::Node::propose), [`propose_batch`](runtime::Node::propose_batch) |
-/// | read the state, linearizably or at another [`ReadLevel`] | [`read`](runtime::Node::read), [`read_at`](runtime::Node::read_at) |
+/// | read the state, linearizably or at another [`ReadLevel`] | [`read`](runtime::Node::read), [`read_at`](runtime::Node::read_at), [`read_barrier`](runtime::Node::read_barrier) |
+/// | follow the applied commands, or deliver events | [`changes`](runtime::Node::changes), [`deliver_outbox`](runtime::Node::deliver_outbox) |
 /// | observe the node | [`status`](runtime::Node::status), [`watch`](runtime::Node::watch), [`upgrade`](runtime::Node::upgrade) |
 /// | find or change the leader | [`wait_for_leader`](runtime::Node::wait_for_leader), [`transfer_leadership`](runtime::Node::transfer_leadership) |
 /// | change the membership | [`add_learner`](runtime::Node::add_learner), [`promote`](runtime::Node::promote), [`remove`](runtime::Node::remove), [`set_address`](runtime::Node::set_address) |

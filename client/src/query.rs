@@ -11,7 +11,7 @@ use crate::protocol::message::encode;
 
 pub(crate) const READ_PANICKED: &str = "the read panicked";
 
-/// Runs a query, and passes the encoded result to `keep` before the node runs the next query.
+/// Runs a query, and passes the encoded result to `keep` on the thread that ran the query.
 pub(crate) async fn run_query<S: Queryable, D, T: Send + 'static>(
     node: &Node<S, D>,
     level: ReadLevel,
@@ -21,8 +21,8 @@ pub(crate) async fn run_query<S: Queryable, D, T: Send + 'static>(
     let query = S::Query::decode(query)
         .map_err(|error| Error::Refused { reason: format!("the query does not decode: {error}") })?;
     // The node would catch a panic too, but would not log it.
-    let read = |machine: &S| catch_unwind(AssertUnwindSafe(|| keep(encode(&machine.query(query))?)));
-    node.read_at(level, read).await?.unwrap_or_else(|panic| {
+    let read = |machine: &S, query| catch_unwind(AssertUnwindSafe(|| keep(encode(&machine.query(query))?)));
+    node.query_with(level, query, read).await?.unwrap_or_else(|panic| {
         log_panic(&format!("a client's query on node {}", node.id()), &*panic);
         Err(Error::Refused { reason: READ_PANICKED.to_owned() })
     })

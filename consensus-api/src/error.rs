@@ -161,6 +161,16 @@ pub enum Error {
         /// The reason why the node stopped, or why no member was reached.
         cause: Arc<str>,
     },
+    /// This node's state machine did not reach the committed entries before the deadline, because it applies slowly or the node is catching
+    /// up. **The request had no effect.** Retry the request, preferably at another member.
+    #[error(
+        "this node's state machine did not catch up with the log within {} ms, because it applies slowly or the node is behind; it did not happen, try again or ask another member",
+        waited.as_millis()
+    )]
+    Lagging {
+        /// The time that the request waited.
+        waited: Duration,
+    },
 }
 
 /// The prefix of the cause of an [`Error::Stopped`] when no member was reached.

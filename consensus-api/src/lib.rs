@@ -56,7 +56,7 @@
 //!
 //! | subject | items |
 //! |---|---|
-//! | state machines | [`StateMachine`], [`ApplyContext`], [`Queryable`], [`Snapshot`], [`snapshot_with_serde!`], [`Payload`], [`Raw`] |
+//! | state machines | [`StateMachine`], [`ApplyContext`], [`Queryable`], [`Member`], [`Snapshot`], [`snapshot_with_serde!`], [`Payload`], [`Raw`] |
 //! | errors | [`Error`], [`StartError`], [`StorageError`], [`OptionError`] |
 //! | IDs and positions | [`NodeId`], [`ClusterName`], [`Identity`], [`Index`], [`Generation`] |
 //! | members | [`Membership`], [`quorum`] |
@@ -136,6 +136,7 @@ pub use engine_support::transfer_request::TransferRequest;
 pub use engine_support::window::{InFlight, Window};
 pub use error::{Error, StartError, StorageError};
 pub use log::batch::{Batch, HARD_STATE_BYTES_MAX, Op, SnapshotMark, WriteSeq};
+pub use log::change_position::{ChangePosition, ParsePositionError};
 pub use log::entry::{Commands, Entry, EntryKind, ProposalId};
 pub use log::session::{SessionId, SessionOp};
 pub use log::summary::{LogSummary, Run};
@@ -149,6 +150,9 @@ pub use primitives::identity::{
 pub use primitives::position::{ApplyContext, Generation, Index};
 pub use primitives::time::{Clock, LogTime, Time, Timer, UnhashedTime, WallInterval};
 pub use record::RecordError;
+#[doc(hidden)]
+pub use state_machine::database;
+pub use state_machine::member::Member;
 pub use state_machine::queryable::Queryable;
 pub use state_machine::{Failure, Snapshot, StateMachine};
 pub use storage::group_storage::{GroupStorage, LogRemoval, RecoveredGroups};

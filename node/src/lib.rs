@@ -23,6 +23,7 @@
 //! * [`Replica`] owns the engine, the entry cache and the pending requests. It has no clock and no I/O, so the simulator runs it too.
 //! * [`Applier`] owns the state machine and the client sessions. A state machine that may block runs on a thread, so that it delays no
 //!   heartbeat. A nonblocking state machine runs on the driver's task from its first command. See [`NodeConfig::apply_on`].
+//! * [`OnDisk`] is the state machine of a service that keeps its state in an embedded database.
 //! * The driver is 1 task per node. It collects events, advances the replica, and executes the replica's outputs.
 //! * [`MemoryLog`], [`SharedMemoryLog`], [`LocalNetwork`] and [`SystemClock`] are the parts for a cluster inside one process.
 //!
@@ -46,6 +47,7 @@
 
 mod backup;
 mod compat;
+mod disk;
 mod driver;
 #[cfg(test)]
 mod fixtures;
@@ -56,6 +58,8 @@ mod lock;
 pub mod low_level;
 mod memory_log;
 mod metrics;
+mod outbox;
+mod pool;
 mod readiness;
 mod shared_memory_log;
 mod start;
@@ -66,12 +70,15 @@ mod worker;
 pub use backup::{BackupError, BackupInfo};
 #[allow(deprecated, reason = "a released name")]
 pub use compat::MemoryLogs;
+pub use disk::{ApplyBatch, DiskError, DiskQueryable, DiskSnapshot, DiskStateMachine, Export, OnDisk};
 pub use handle::Node;
+pub use handle::changes::{Change, ChangeError, Changes};
 pub use host::channel::HostChannel;
 pub use host::config::HostConfig;
 pub use host::{Host, HostStatus};
 pub use local_network::{LocalNetwork, LocalTransport};
 pub use memory_log::{MemoryLog, MemoryReader};
+pub use outbox::{Delivery, Outbox, OutboxQueue};
 #[doc(inline)]
 pub use replica::{
     AdminRequest, ApplyOn, ClusterVersion, NodeConfig, ReadLevel, Removal, SessionAnswer, SnapshotSource,

@@ -214,6 +214,10 @@ impl Engine for Raft {
         self.on_host_heartbeat(member, at);
     }
 
+    fn record_applied(&mut self, member: NodeId, applied: Index) {
+        self.change.record_applied(member, applied);
+    }
+
     fn hasten_election(&mut self, now: Time, is_first: bool) {
         let has_no_leader = matches!(self.state, State::Follower { following: false });
         self.timers.campaign_early_if_first(now, is_first && has_no_leader);

@@ -127,7 +127,7 @@ impl AdminClient {
                 // Another member may reach the leader.
                 Ok(BackupFrame::Reply((
                     _,
-                    Err(error @ (Error::NoLeader { .. } | Error::Stopped { .. })),
+                    Err(error @ (Error::NoLeader { .. } | Error::Lagging { .. } | Error::Stopped { .. })),
                 ))) => {
                     last_error = error;
                 }

@@ -218,7 +218,9 @@ impl AdminClient {
                     if error.is_unreachable()
                         && matches!(last_error, Error::NoLeader { removed: None, .. }) => {}
                 // Another member may reach the leader. With these errors no leader can have received the change.
-                Err(error @ (Error::NoLeader { .. } | Error::Stopped { .. })) => last_error = error,
+                Err(error @ (Error::NoLeader { .. } | Error::Lagging { .. } | Error::Stopped { .. })) => {
+                    last_error = error;
+                }
                 Err(error) if call.is_read_only() && error.may_have_happened() => last_error = error,
                 response => return response,
             }

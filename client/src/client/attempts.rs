@@ -21,6 +21,8 @@ pub(crate) struct Attempts {
     unavailable: usize,
     /// Whether any attempt reached a running member of the cluster.
     is_any_reached: bool,
+    /// Whether a member has reported that its state machine is behind. Such a member has a leader.
+    is_any_lagging: bool,
     /// The last error of an unreachable, stopped or removed member. A removal takes precedence, because it is more informative.
     last_unavailable: Option<Error>,
     backoff: Duration,
@@ -46,6 +48,7 @@ impl Attempts {
             members,
             unavailable,
             is_any_reached,
+            is_any_lagging: false,
             last_unavailable,
             backoff,
             uncertain,
@@ -69,6 +72,7 @@ impl Attempts {
         let is_unavailable = is_removed || matches!(error, Error::Stopped { .. });
         if !is_unavailable {
             self.is_any_reached = true;
+            self.is_any_lagging |= matches!(error, Error::Lagging { .. });
         } else if is_removed || !self.is_removal_known() {
             self.last_unavailable = Some(error.clone());
         }
@@ -108,7 +112,12 @@ impl Attempts {
 
     /// Returns the error for an attempt without a reply, for requests that are safe to retry.
     pub(crate) fn no_leader(&self) -> Error {
-        Error::NoLeader { waited: self.begun.elapsed(), removed: None }
+        let waited = self.begun.elapsed();
+        if self.is_any_lagging {
+            Error::Lagging { waited }
+        } else {
+            Error::NoLeader { waited, removed: None }
+        }
     }
 }
 

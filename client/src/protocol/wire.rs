@@ -257,12 +257,16 @@ fn get_session(from: &mut Bytes) -> Result<SessionId, WireError> {
 /// The `reason` of an `OutcomeUnknown` that was received from a member.
 const UNKNOWN_ON_MEMBER: &str = "the member that was asked does not know the outcome";
 
+/// The text that makes a `NoLeader` a `Lagging`. Clients before version 0.1.2 retry such an error, and show the text as its reason.
+const LAGGING: &str = "the member's state machine is behind its log";
+
 fn put_error(error: &Error, out: &mut BytesMut) {
     let (code, first, second, text) = match error {
         Error::NoLeader { waited, removed } => {
             let waited_ms = u64::try_from(waited.as_millis()).unwrap_or(u64::MAX);
             (1, waited_ms, removed.map_or(0, |at| at.0), "")
         }
+        Error::Lagging { waited } => (1, u64::try_from(waited.as_millis()).unwrap_or(u64::MAX), 0, LAGGING),
         Error::Busy { bytes_max } => (2, *bytes_max as u64, 0, ""),
         Error::TooLarge { bytes, bytes_max } => (3, *bytes as u64, *bytes_max as u64, ""),
         Error::Refused { reason } => (4, 0, 0, reason.as_str()),
@@ -282,6 +286,7 @@ fn get_error(from: &mut Bytes) -> Result<Error, WireError> {
     let (code, first, second) = (from.try_get_u8()?, from.try_get_u64_le()?, from.try_get_u64_le()?);
     let text = || String::from_utf8_lossy(from).into_owned();
     Ok(match code {
+        1 if *from == LAGGING.as_bytes() => Error::Lagging { waited: Duration::from_millis(first) },
         1 => Error::NoLeader {
             waited: Duration::from_millis(first),
             removed: (second > 0).then_some(Index(second)),
@@ -320,6 +325,7 @@ mod tests {
             Ok(Reply::Query(Bytes::new())),
             Err(Error::NoLeader { waited: Duration::from_millis(5), removed: None }),
             Err(Error::NoLeader { waited: Duration::ZERO, removed: Some(index) }),
+            Err(Error::Lagging { waited: Duration::from_millis(5) }),
             Err(Error::Busy { bytes_max: 6 }),
             Err(Error::TooLarge { bytes: 2, bytes_max: 1 }),
             Err(Error::Refused { reason: text() }),

@@ -150,6 +150,12 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
         let _ = (member, at);
     }
 
+    /// Reports to a leader that the state machine of the learner `member` has applied the log up to `applied`. Once a learner has a report,
+    /// the leader promotes it only when its state machine has caught up too. The default ignores the report.
+    fn record_applied(&mut self, member: NodeId, applied: Index) {
+        let _ = (member, applied);
+    }
+
     /// Decides whether this member campaigns early after its start. If `is_first`, the member campaigns almost immediately; otherwise it
     /// waits for a full election timeout. A host uses this method to spread the leaders of its groups.
     fn hasten_election(&mut self, now: Time, is_first: bool) {

@@ -18,6 +18,8 @@ pub struct MembershipChange {
     /// The request that removed this leader. The response waits until the leader has stepped down, because the operator may then shut
     /// the node down.
     removal: Option<ProposalId>,
+    /// The applied index that each learner has last reported to this leader.
+    applied: Vec<(NodeId, Index)>,
 }
 
 /// A membership change in progress.
@@ -103,7 +105,15 @@ impl MembershipChange {
         with_learners
     }
 
+    /// Records the applied index of a learner. See [`Engine::record_applied`](crate::Engine::record_applied).
+    pub fn record_applied(&mut self, member: NodeId, applied: Index) {
+        self.applied.retain(|(learner, _)| *learner != member);
+        self.applied.push((member, applied));
+    }
+
     /// Calls [`CatchUp::find_late`] for the new voters of the change in progress. Returns `None` outside of the catch-up phase.
+    ///
+    /// The progress of a member is limited to its [applied index](Self::record_applied), if that is known.
     pub fn find_late(
         &mut self,
         at: (Time, Index),
@@ -111,6 +121,11 @@ impl MembershipChange {
         leader: (NodeId, &Membership),
         progress: impl Fn(NodeId) -> Option<(Index, Time)>,
     ) -> Option<NodeId> {
+        let progress = |member| {
+            let (reached, contact) = progress(member)?;
+            let applied = self.applied.iter().find(|(learner, _)| *learner == member);
+            Some((applied.map_or(reached, |(_, applied)| reached.min(*applied)), contact))
+        };
         self.in_progress.as_mut()?.catch_up.as_mut()?.find_late(at, limits, leader, progress)
     }
 
@@ -161,7 +176,7 @@ impl MembershipChange {
     /// `is_resumed` states that the engine's entries carry the request ID and a later leader completes the change. In that case, a request
     /// whose target membership is already appended gets no outcome from this method.
     pub fn stop_leading<M>(&mut self, is_resumed: bool, effects: &mut Effects<M>) {
-        let Self { in_progress, removal } = std::mem::take(self);
+        let Self { in_progress, removal, .. } = std::mem::take(self);
         let aborted = in_progress.filter(|change| !is_resumed || change.catch_up.is_some());
         effects.proposals.extend(aborted.map(|change| (change.request, Outcome::Unknown)));
         effects.proposals.extend(removal.map(|request| (request, Outcome::Completed)));

@@ -1,17 +1,23 @@
 //! The [`StateMachine`] trait, which every user implements for the replicated service, and [`Snapshot`].
 
+pub mod database;
+pub(crate) mod member;
 pub(crate) mod queryable;
 
+use std::fmt::Write as _;
 use std::io::{self, Read, Write};
+use std::sync::Arc;
 
 use thiserror::Error;
 
-use crate::{ApplyContext, ClusterId, Index, Payload};
+use self::database::Database;
+use crate::{ApplyContext, ClusterId, Index, LogTime, Member, Payload};
 
 /// The replicated service: a deterministic state machine that applies the commands of the log.
 ///
 /// The same commands in the same order must give the same state and the same responses, on every node and in every replay of the log. Most
-/// implementations need only `Command`, `Response`, [`apply`](Self::apply) and [`snapshot_with_serde!`](crate::snapshot_with_serde).
+/// implementations need only `Command`, `Response`, [`apply`](Self::apply) and [`snapshot_with_serde!`](crate::snapshot_with_serde). A service
+/// that keeps its state in a database implements `quorate::disk::DiskStateMachine` instead.
 ///
 /// # Contract
 ///
@@ -113,6 +119,8 @@ pub trait StateMachine: Send + 'static {
 
     /// Returns the last index whose effect is durable, for a state machine that persists its own state; initially [`Index::ZERO`]. The
     /// default, `None`, means that the state is in memory.
+    ///
+    /// Prefer `quorate::disk::DiskStateMachine`, which needs neither a sync for each entry nor periodic copies, and supports sessions.
     ///
     /// The node calls this method once, at startup. The node neither reapplies the entries up to the index nor restores a snapshot of them.
     ///
@@ -219,6 +227,39 @@ pub trait StateMachine: Send + 'static {
     fn digest(&self) -> Option<u64> {
         None
     }
+
+    /// Returns the earliest timer of the state: a log time, and the command to apply at that time. The default has no timer.
+    ///
+    /// The node calls this method after each batch of entries, so it should be cheap. Once log time reaches the timer, the cluster applies
+    /// the command once, even if the leader changes or the cluster is idle. [`ApplyContext::time`] is then at least the timer's time.
+    ///
+    /// The command must remove or postpone the timer, or the timer fires again. Another command may cancel the timer just before its
+    /// command is applied, so let the command check what is due.
+    fn next_timer(&self) -> Option<(LogTime, Self::Command)> {
+        None
+    }
+
+    /// Returns the command that passes the cluster's members to the state machine. The default returns `None`, and ignores the members.
+    ///
+    /// Every replica applies the command at the same log positions: soon after the bootstrap, and at each entry that changes the members,
+    /// their addresses or their labels. So the command is atomic with the change. Consecutive commands may list equal members. `members` is
+    /// sorted by ID.
+    ///
+    /// The command is skipped until the members have agreed on its [version](Self::version_needed). Give it a new version if you add it to a
+    /// running service.
+    fn members_changed(members: &[Member]) -> Option<Self::Command> {
+        let _ = members;
+        None
+    }
+
+    /// Returns the database of a state on disk. Only `OnDisk` implements this method.
+    #[doc(hidden)]
+    fn database(&self) -> Option<Arc<dyn Database<Self>>>
+    where
+        Self: Sized,
+    {
+        None
+    }
 }
 
 /// An unrecoverable error of a state machine. A failure stops the node, but not the process.
@@ -226,9 +267,23 @@ pub trait StateMachine: Send + 'static {
 #[error("{0}")]
 pub struct Failure(pub String);
 
+impl Failure {
+    /// Creates a failure whose text has the messages of `error` and of all its sources.
+    pub fn with_sources(error: &dyn std::error::Error) -> Self {
+        let mut text = error.to_string();
+        for source in std::iter::successors(error.source(), |error| error.source()) {
+            // Many errors already repeat their source in their own message.
+            if !text.contains(&source.to_string()) {
+                let _ = write!(text, ": {source}");
+            }
+        }
+        Self(text)
+    }
+}
+
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
-        Self(error.to_string())
+        Self::with_sources(&error)
     }
 }
 

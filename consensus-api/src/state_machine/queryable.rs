@@ -19,4 +19,14 @@ pub trait Queryable: StateMachine {
 
     /// Evaluates `query` against the current state.
     fn query(&self, query: Self::Query) -> Self::Answer;
+
+    /// Returns a copy of the state on which a slow `query` runs, on another thread, while the node continues to apply commands. The copy
+    /// must be cheap, such as a clone of persistent collections. With the default, `None`, the query runs between 2 commands.
+    fn view_for(&self, query: &Self::Query) -> Option<Self>
+    where
+        Self: Sized,
+    {
+        let _ = query;
+        None
+    }
 }

@@ -82,6 +82,7 @@ impl From<consensus_api::Error> for Error {
             NodeError::Refused { reason } => Self::Refused { reason },
             NodeError::TooLarge { bytes, bytes_max } => Self::too_large(bytes, bytes_max),
             NodeError::NoLeader { .. } => Self::unavailable("no leader could be reached"),
+            NodeError::Lagging { .. } => Self::unavailable("the replica is behind its log"),
             NodeError::Busy { .. } => Self::unavailable("the replica is busy"),
             NodeError::StorageFull => Self::unavailable("the disk is full"),
             NodeError::Stopped { cause } => Self::unavailable(format!("the replica has stopped: {cause}")),

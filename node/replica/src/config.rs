@@ -1,5 +1,6 @@
 //! [`NodeConfig`]: the options of a node, with their defaults and ranges.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use consensus_api::{FlowLimits, OptionError, SessionOp, StartError, Timing, options, record};
@@ -8,6 +9,11 @@ use consensus_api::{FlowLimits, OptionError, SessionOp, StartError, Timing, opti
 pub const FRAME_OVERHEAD_BYTES: usize = 1024;
 /// Smallest frame size that a transport must support. A snapshot is sent with a chunk per frame, so smaller frames would be too slow.
 const FRAME_BYTES_MIN: usize = 64 << 10;
+
+/// Maximum number of labels of a member.
+const LABELS_MAX: usize = 16;
+/// Maximum size in bytes of the keys and values of all labels of a member.
+const LABEL_BYTES_MAX: usize = 1024;
 
 /// The place where the state machine runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -49,7 +55,7 @@ options! {
         election_timeout_max: Duration = [2 s] in [2 ms ..= 1_000_000 days],
         /// Timeout of a request, including the wait for a leader. It must be at least `election_timeout_max`. A proposal that times out in
         /// flight fails with [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown). Any other request fails with
-        /// [`NoLeader`](consensus_api::Error::NoLeader).
+        /// [`NoLeader`](consensus_api::Error::NoLeader), or with [`Lagging`](consensus_api::Error::Lagging) if it waited for the state machine.
         #[doc(alias = "timeout")]
         request_deadline: Duration = [5 s] in [2 ms ..= 1_000_000 days],
         /// Timeout of a membership change, including the catch-up of new members. A change that times out fails with
@@ -93,6 +99,9 @@ options! {
         snapshot_every_bytes: u64 = [64 MiB] in [0 ..],
         /// Number of applied entries (batches) after which the node takes a snapshot. 0 disables this trigger.
         snapshot_every_entries: u64 = [100_000] in [0 ..],
+        /// Whether a snapshot that is larger than `snapshot_every_bytes` and 64 MiB extends both snapshot intervals in proportion to its
+        /// size. Snapshots then write about as much as the log, and the log grows about as large as the state.
+        snapshot_interval_grows: bool = [true] in [any],
         /// Bytes of log that are retained behind a snapshot, accurate to 1/16. A follower that was briefly absent then needs no snapshot.
         keep_bytes: u64 = [16 MiB] in [0 ..],
         /// Maximum bytes of log that are retained for a member that is receiving a snapshot or catching up after it. Choose more than the
@@ -106,6 +115,9 @@ options! {
         /// entry. 0 disables the checks. Use the same value on all members, because only digests at the same index are compared.
         #[doc(alias("checksum", "consistency check"))]
         compare_every_entries: u64 = [0] in [0 ..],
+        /// The labels of this member, such as a client address or a zone: at most 16, with 1 KiB of keys and values in total. The member
+        /// records them in the log. See [`StateMachine::members_changed`](consensus_api::StateMachine::members_changed).
+        labels: BTreeMap<String, String> = [BTreeMap::new()] in [any],
         /// Seed for the random election timeouts. By default the seed is random.
         seed: Option<u64> = [None] in [0 ..],
     }
@@ -124,6 +136,13 @@ impl NodeConfig {
     #[must_use]
     pub fn membership_timeout(self, timeout: Duration) -> Self {
         self.change_deadline(timeout)
+    }
+
+    /// Adds a label to [`labels`](Self#structfield.labels).
+    #[must_use]
+    pub fn label(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
+        self.labels.insert(key.into(), value.into());
+        self
     }
 
     /// Returns the heartbeat interval and the election timeouts.
@@ -190,6 +209,16 @@ impl NodeConfig {
         if self.entry_bytes_max + 4 > record::BODY_BYTES_MAX {
             let problem = format!("is {}; it must stay 4 bytes below 64 MiB", self.entry_bytes_max);
             return invalid("entry_bytes_max", problem);
+        }
+        let (count, bytes) = (
+            self.labels.len(),
+            self.labels.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>(),
+        );
+        if count > LABELS_MAX || bytes > LABEL_BYTES_MAX {
+            let problem = format!(
+                "has {count} labels of {bytes} bytes; use at most {LABELS_MAX} labels of {LABEL_BYTES_MAX} bytes in total"
+            );
+            return invalid("labels", problem);
         }
         Ok(())
     }

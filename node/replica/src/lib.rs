@@ -23,6 +23,7 @@ mod applier;
 mod cluster_version;
 mod compat;
 mod config;
+mod control_entry;
 #[cfg(test)]
 mod fixtures;
 mod message;
@@ -56,15 +57,21 @@ pub use compat::{CompactionPolicy, Options, Start};
 #[doc(hidden)]
 pub use {
     applier::catch_panic,
+    applier::disk::REPLACE_NODE,
     applier::initial_snapshot::{initial_version, write_initial_snapshot},
+    applier::skipped::Skipped,
     config::FRAME_OVERHEAD_BYTES,
+    control_entry::{Announcement, PendingTimer, TIMER_SESSION},
     message::admin_request::without_stores,
     origin::SharedOrigin,
     origin::hard_state::{StoredOrigin, outline_of_engine},
+    origin::initial_state::Digesting,
     panics::{caught, message as panic_message},
     replica::NODE_STOPPED,
+    replica::apply::committed_entries::AppliedEntries,
     replica::log::write_pipeline::WritePipeline,
     replica::quiescence::Activity,
+    replica::requests::proposals::APPLY_BEHIND,
     replica::warnings::Warnings,
     reply::UNIQUE_SESSION,
     snapshot_header::SnapshotHeader,

@@ -4,6 +4,7 @@
 //!  0  u64  format
 //!  8  u64  log time
 //! 16  u32  length, then the agreed version and the cluster's origin, if any; only in format 3
+//!          after an origin: the state of timers and labels, and the skipped commands, if the writer knew them
 //! ```
 
 use std::io::{self, Read, Write};
@@ -15,13 +16,15 @@ use crate::cluster_version::ClusterVersion;
 use crate::origin::Origin;
 
 /// The node's metadata at the start of a snapshot.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct SnapshotHeader {
     /// The log time of the state.
     pub time: LogTime,
     /// The version that the members had agreed on.
     pub version: ClusterVersion,
     pub(crate) origin: Option<Origin>,
+    /// The encoded state of timers and labels, and the skipped commands. Written only together with an origin.
+    pub(crate) extension: Bytes,
     /// Whether the sessions follow. True for every snapshot that this release writes.
     pub(crate) has_sessions: bool,
 }
@@ -34,7 +37,7 @@ const WITHOUT_SESSIONS: u64 = 1;
 
 impl SnapshotHeader {
     pub(crate) const fn new(time: LogTime, version: ClusterVersion) -> Self {
-        Self { time, version, origin: None, has_sessions: true }
+        Self { time, version, origin: None, extension: Bytes::new(), has_sessions: true }
     }
 
     /// Writes the header in the oldest format that can hold it.
@@ -46,7 +49,10 @@ impl SnapshotHeader {
         if has_agreed {
             let mut agreed = Vec::new();
             self.version.encode(&mut agreed);
-            self.origin.iter().for_each(|origin| origin.encode(&mut agreed));
+            if let Some(origin) = &self.origin {
+                origin.encode(&mut agreed);
+                agreed.extend_from_slice(&self.extension);
+            }
             out.write_all(&(agreed.len() as u32).to_le_bytes())?;
             out.write_all(&agreed)?;
         }
@@ -58,25 +64,37 @@ impl SnapshotHeader {
         let (mut format, mut time) = ([0; 8], [0; 8]);
         from.read_exact(&mut format)?;
         from.read_exact(&mut time)?;
-        let ((version, origin), has_sessions) = match u64::from_le_bytes(format) {
-            WITH_AGREEMENT => (read_agreement(from)?, true),
-            WITH_SESSIONS => ((ClusterVersion::default(), None), true),
-            WITHOUT_SESSIONS => ((ClusterVersion::default(), None), false),
-            _ => return Err(Failure("the snapshot was written by a newer version".to_owned())),
-        };
-        Ok(Self { time: LogTime(u64::from_le_bytes(time)), version, origin, has_sessions })
+        let header = Self::new(LogTime(u64::from_le_bytes(time)), ClusterVersion::default());
+        match u64::from_le_bytes(format) {
+            WITH_AGREEMENT => header.read_agreement(from),
+            WITH_SESSIONS => Ok(header),
+            WITHOUT_SESSIONS => Ok(Self { has_sessions: false, ..header }),
+            _ => Err(Failure("the snapshot was written by a newer version".to_owned())),
+        }
     }
-}
 
-/// Reads the agreed version and the origin. Ignores the bytes that a later release may append.
-fn read_agreement(from: &mut dyn Read) -> Result<(ClusterVersion, Option<Origin>), Failure> {
-    let mut len = [0; 4];
-    from.read_exact(&mut len)?;
-    let (len, mut agreed) = (u32::from_le_bytes(len), Vec::new());
-    from.take(len.into()).read_to_end(&mut agreed)?;
-    let cut_short = |_| Failure("the agreed version in the snapshot is cut short".to_owned());
-    let agreed = &mut Bytes::from(agreed);
-    let version = ClusterVersion::decode(agreed).map_err(cut_short)?;
-    let has_origin = version.has_cluster_ids() && !agreed.is_empty();
-    Ok((version, has_origin.then(|| Origin::decode(agreed)).transpose().map_err(cut_short)?))
+    /// Returns the length of the header and the sessions in a snapshot that begins with `bytes`, if `bytes` are enough to know it.
+    pub fn len_with_sessions(bytes: &[u8]) -> Option<u64> {
+        let u64_at = |at: usize| bytes.get(at..)?.first_chunk().copied().map(u64::from_le_bytes);
+        let header = match u64_at(0)? {
+            WITH_AGREEMENT => 20 + u32::from_le_bytes(*bytes.get(16..)?.first_chunk()?) as usize,
+            WITH_SESSIONS => 16,
+            _ => return Some(16),
+        };
+        Some(u64_at(header)?.saturating_add(header as u64 + 8))
+    }
+
+    /// Reads the agreed version, the origin and the extension.
+    fn read_agreement(self, from: &mut dyn Read) -> Result<Self, Failure> {
+        let mut len = [0; 4];
+        from.read_exact(&mut len)?;
+        let (len, mut agreed) = (u32::from_le_bytes(len), Vec::new());
+        from.take(len.into()).read_to_end(&mut agreed)?;
+        let cut_short = |_| Failure("the agreed version in the snapshot is cut short".to_owned());
+        let mut agreed = Bytes::from(agreed);
+        let version = ClusterVersion::decode(&mut agreed).map_err(cut_short)?;
+        let has_origin = version.has_cluster_ids() && !agreed.is_empty();
+        let origin = has_origin.then(|| Origin::decode(&mut agreed)).transpose().map_err(cut_short)?;
+        Ok(Self { version, origin, extension: if has_origin { agreed } else { Bytes::new() }, ..self })
+    }
 }

@@ -43,14 +43,18 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     /// Passes entries and reads to the worker. Returns whether the worker has reported any result.
     #[inline]
     fn apply(&mut self, now: Time) -> bool {
-        let feedback = &mut self.inputs.feedback;
-        let (out, mut is_alive) =
-            (self.replica.direct_outputs(), self.worker.is_idle() || self.worker.resume(feedback));
-        if !out.apply.is_empty() {
-            is_alive &= self.worker.apply(&mut out.apply, feedback);
+        let mut is_alive = self.worker.is_idle() || self.worker.resume(&mut self.inputs.feedback);
+        let works = &mut self.replica.direct_outputs().apply;
+        if !works.is_empty() {
+            if !self.worker.is_inline() {
+                works.iter_mut().for_each(|work| self.deadlines.share_entry::<S>(work));
+            }
+            is_alive &= self.worker.apply(works, &mut self.inputs.feedback);
         }
-        if !out.reads.is_empty() {
-            is_alive &= self.worker.read(&mut out.reads, feedback);
+        if !self.replica.direct_outputs().reads.is_empty() {
+            self.route_reads();
+            let reads = &mut self.replica.direct_outputs().reads;
+            is_alive &= reads.is_empty() || self.worker.read(reads, &mut self.inputs.feedback);
         }
         if !is_alive {
             self.replica.stop("the thread of its state machine is gone".to_owned());
@@ -72,7 +76,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         }
         for (ticket, error) in out.failed_reads.drain(..) {
             self.metrics.failed(&error);
-            ticket.finish(Err(error));
+            ticket.fail(error);
         }
     }
 
@@ -108,7 +112,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     fn request_snapshot_io(&mut self, now: Time, request: ChunkRequest) {
         let snapshot_io = self.snapshot_io.get_or_insert_with(|| {
             let bytes_max = self.transport.frame_bytes_max() - FRAME_OVERHEAD_BYTES;
-            let (snapshot_io, reports) = SnapshotIo::spawn(self.worker.snapshots.clone(), bytes_max);
+            let (snapshot_io, reports) = SnapshotIo::spawn(self.transfer_storage.clone(), bytes_max);
             self.inputs.set_chunk_reports(reports);
             Box::new(snapshot_io)
         });

@@ -6,9 +6,11 @@
 
 mod addresses;
 mod batcher;
+mod deadlines;
 mod execute;
 mod hosted;
 pub(crate) mod inputs;
+pub(crate) mod reads;
 mod requests;
 mod shutdown;
 pub(crate) mod snapshot_io;
@@ -22,8 +24,8 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use consensus_api::{
-    Clock, DiskSpace, Engine, Error, Index, LogStorage, LogTime, StateMachine, Time, Transport,
-    TransportEvent,
+    Clock, DiskSpace, Engine, Error, Index, LogStorage, LogTime, SnapshotStorage, StateMachine, Time,
+    Transport, TransportEvent,
 };
 use futures::channel::mpsc::UnboundedReceiver;
 use replica::Replica;
@@ -31,10 +33,12 @@ use tokio::sync::oneshot;
 use tokio::task::yield_now;
 
 use crate::driver::batcher::Batcher;
+use crate::driver::deadlines::Deadlines;
 use crate::driver::inputs::{Inputs, RequestReceiver};
+use crate::driver::reads::DiskReads;
 use crate::driver::snapshot_io::{ChunkReport, SnapshotIoHandle};
 use crate::driver::status_publisher::StatusPublisher;
-use crate::handle::ticket::{ProposalTicket, ReadTicket};
+use crate::handle::ticket::{ProposalTicket, ReadFn, ReadTicket};
 use crate::host::hosted_group::HostedGroup;
 use crate::metrics::{Gauges, Metrics};
 use crate::timer::DriverTimer;
@@ -50,6 +54,11 @@ pub(crate) struct Driver<S: StateMachine, E: Engine, L: LogStorage, T> {
     pub(crate) timer: DriverTimer,
     pub(crate) inputs: Inputs<S>,
     pub(crate) worker: WorkerPort<S>,
+    deadlines: Deadlines,
+    /// Set for a state on disk.
+    disk_reads: Option<Box<DiskReads<S>>>,
+    /// The snapshots that transfers read and write.
+    transfer_storage: Arc<dyn SnapshotStorage>,
     pub(crate) snapshot_io: Option<Box<SnapshotIoHandle>>,
     pub(crate) publisher: StatusPublisher,
     pub(crate) metrics: Metrics,
@@ -78,6 +87,8 @@ pub(crate) struct DriverParts<S: StateMachine, E: Engine, L, T> {
     pub(crate) transport: T,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) receiver: RequestReceiver<S>,
+    pub(crate) disk_reads: Option<Box<DiskReads<S>>>,
+    pub(crate) transfer_storage: Arc<dyn SnapshotStorage>,
     pub(crate) publisher: StatusPublisher,
     pub(crate) metrics: Metrics,
     pub(crate) hosted: Option<HostedGroup>,
@@ -111,7 +122,18 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         worker: WorkerPort<S>,
         feedback: UnboundedReceiver<Feedback>,
     ) -> Self {
-        let DriverParts { replica, log, transport, clock, receiver, publisher, metrics, hosted } = parts;
+        let DriverParts {
+            replica,
+            log,
+            transport,
+            clock,
+            receiver,
+            disk_reads,
+            transfer_storage,
+            publisher,
+            metrics,
+            hosted,
+        } = parts;
         let batcher = Batcher::new(replica.config().batch_delay_max);
         Self {
             replica,
@@ -121,6 +143,9 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             clock,
             inputs: Inputs::new(receiver, feedback),
             worker,
+            deadlines: Deadlines::default(),
+            disk_reads,
+            transfer_storage,
             snapshot_io: None,
             publisher,
             metrics,
@@ -199,6 +224,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         let has_changed_activity = self.update_quiescence(*now);
         self.replica.defer_commit_notice(self.stopping.is_none());
         self.stop_if_quiet(*now);
+        self.deadlines.expire(*now, self.replica.config().request_deadline);
         if let Some(snapshot_io) = &mut self.snapshot_io {
             snapshot_io.close(*now, |to| self.replica.is_sending_snapshot(to));
         }
@@ -222,7 +248,8 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     /// Sets the timer to the earliest deadline. Returns whether the timer has expired.
     fn set_timer(&mut self) -> bool {
         let host_deadline = self.hosted.as_ref().map_or(Time::MAX, HostedGroup::deadline);
-        self.timer.poll(self.replica.deadline().min(self.publisher.due()).min(host_deadline))
+        let deadline = self.replica.deadline().min(self.deadlines.deadline());
+        self.timer.poll(deadline.min(self.publisher.due()).min(host_deadline))
     }
 
     /// Ends a poll in which no work is left.
@@ -304,11 +331,19 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
                 Feedback::Digest(index, digest) => self.replica.report_digest(now, index, digest),
                 Feedback::Version(version) => self.replica.version_agreed(version),
                 Feedback::LogTime(time) => self.replica.log_time_passes(now, time),
+                Feedback::Timer(timer) => self.replica.set_timer(timer.map(|timer| *timer)),
+                Feedback::Announcement(announcement) => self.replica.set_announcement(announcement),
+                Feedback::SnapshotBytes(bytes) => self.replica.set_snapshot_bytes(bytes),
                 Feedback::SnapshotTaken(mark) => {
                     if mark.is_ok() {
                         self.metrics.snapshot_taken();
                     }
                     self.replica.snapshot_taken(now, mark);
+                    let compacted = self.replica.compacted_index();
+                    let (read, _) = ReadFn::on_applier(move |applier| applier.log_compacted(compacted));
+                    let ticket =
+                        ReadTicket { read, permit: self.inputs.issuer.permit(0), deadline: Time::MAX };
+                    self.replica.direct_outputs().reads.push(ticket);
                 }
                 Feedback::Failed(failure) => self.replica.stop(failure.0),
             }

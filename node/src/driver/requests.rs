@@ -3,13 +3,17 @@
 use std::pin::pin;
 use std::task::Context;
 
-use consensus_api::{Engine, LogStorage, StateMachine, Time, Transport};
-use replica::SHUT_DOWN;
+use consensus_api::{Engine, Index, LogReader, LogStorage, StateMachine, Time, Transport};
+use futures::FutureExt;
+use replica::{AppliedEntries, SHUT_DOWN};
 use tokio::task::yield_now;
 
 use crate::driver::{Driver, Stopping};
-use crate::handle::request::Request;
+use crate::handle::request::{LogRead, Request};
 use crate::handle::ticket::{ProposalTicket, ReadTicket};
+
+/// Bytes of entries that a change stream reads at once.
+const LOG_READ_BYTES: usize = 1 << 20;
 
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
     /// Returns whether this poll receives requests from their channel. If the batcher waits for more, schedules another poll.
@@ -33,9 +37,10 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         if let Some(last) = requests.last() {
             self.batcher.follows_write = !matches!(last, Request::Read { .. });
         }
+        let deadline = now + self.replica.config().request_deadline;
         for request in requests.drain(..) {
             let issuer = &self.inputs.issuer;
-            let ticket = |waiter, bytes| ProposalTicket { waiter, permit: issuer.permit(bytes) };
+            let ticket = |waiter, bytes| ProposalTicket { waiter, permit: issuer.permit(bytes), deadline };
             match request {
                 Request::Propose { command, waiter, bytes } => {
                     self.metrics.proposed(1, command.len());
@@ -51,8 +56,14 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
                 }
                 Request::Read { level, read, bytes } => {
                     self.metrics.read();
-                    self.replica.read_at(now, level, ReadTicket { read, permit: issuer.permit(bytes) });
+                    self.replica.read_at(
+                        now,
+                        level,
+                        ReadTicket { read, permit: issuer.permit(bytes), deadline },
+                    );
                 }
+                // The caller may have stopped waiting.
+                Request::ReadLog { first, response } => drop(response.send(self.read_log(first))),
                 Request::Administer { admin_request, response } => match self.check_addresses(*admin_request)
                 {
                     Ok(admin_request) => {
@@ -85,6 +96,18 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             }
         }
         self.inputs.requests = requests;
+    }
+
+    /// Returns a read of the applied entries from `first` on. The caller runs the read, so it never delays the driver.
+    fn read_log(&self, first: Index) -> LogRead {
+        match self.replica.applied_entries(first, LOG_READ_BYTES) {
+            AppliedEntries::Compacted(upto) => Err(upto),
+            AppliedEntries::Cached(entries) => Ok(std::future::ready(Ok(entries)).boxed()),
+            AppliedEntries::InLog(range) => {
+                let reader = self.log.reader();
+                Ok(async move { reader.read(range, LOG_READ_BYTES).await }.boxed())
+            }
+        }
     }
 
     /// Begins a graceful shutdown, unless one is in progress. A leader transfers leadership first.

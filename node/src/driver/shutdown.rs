@@ -37,13 +37,28 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
                 request => request.refuse(Error::Stopped { cause: cause.as_str().into() }),
             }
         }
-        let Self { replica, worker, snapshot_io, log, transport, inputs, publisher, hosted, .. } = *self;
+        let Self {
+            replica,
+            worker,
+            snapshot_io,
+            log,
+            transport,
+            inputs,
+            publisher,
+            hosted,
+            disk_reads,
+            transfer_storage,
+            ..
+        } = *self;
         // A part that has panicked may do so again.
-        let _ = caught(|| drop((transport, inputs, replica)));
+        let _ = caught(|| drop((transport, inputs, replica, transfer_storage)));
         if let Some(snapshot_io_handle) = snapshot_io {
             snapshot_io_handle.end().await;
         }
         let worker = worker.end().await;
+        if let Some(disk_reads) = disk_reads {
+            disk_reads.end().await;
+        }
         // Closing a log or dropping a large state may be slow. The caller of `shutdown` may reopen the directory only afterwards.
         let (closed, closing) = oneshot::channel::<()>();
         let close = move || drop((worker, log, closed));

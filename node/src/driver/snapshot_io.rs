@@ -4,6 +4,7 @@ mod handle;
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::sync::Arc;
 
 use consensus_api::{
@@ -11,6 +12,8 @@ use consensus_api::{
     SnapshotWriter, StorageError,
 };
 use futures::channel::mpsc::{self, UnboundedReceiver};
+use futures::channel::oneshot;
+use futures::future::{Either, select};
 use futures::{FutureExt, StreamExt};
 use replica::{Chunk, ChunkRead, ChunkWrite, panic_message};
 use tracing::Instrument;
@@ -81,9 +84,19 @@ impl SnapshotIo {
         let reporter = report.clone();
         let mut chunks =
             Self { snapshots, frame_bytes_max, sending: BTreeMap::new(), receiving: BTreeMap::new() };
+        let (open, closed) = oneshot::channel::<()>();
+        let closed = closed.shared();
         let work = async move {
             while let Some(request) = requests.next().await {
-                let outcome = chunks.execute(request).await;
+                let outcome = if matches!(request, ChunkRequest::Read(_)) {
+                    // The first read of a state on disk waits for the driver, which may be waiting for the end of this task.
+                    match select(closed.clone(), pin!(chunks.execute(request))).await {
+                        Either::Left(_) => None,
+                        Either::Right((outcome, _)) => outcome,
+                    }
+                } else {
+                    chunks.execute(request).await
+                };
                 // The node may have stopped meanwhile.
                 outcome.into_iter().for_each(|outcome| drop(reporter.unbounded_send(outcome)));
             }
@@ -95,7 +108,7 @@ impl SnapshotIo {
             }
         };
         let task = tokio::spawn(catch_panic.in_current_span());
-        (SnapshotIoHandle::new(sender, task), reports)
+        (SnapshotIoHandle::new(sender, open, task), reports)
     }
 
     async fn execute(&mut self, request: ChunkRequest) -> Option<ChunkReport> {
@@ -119,7 +132,8 @@ impl SnapshotIo {
         })
     }
 
-    /// Reads a chunk that fits into a frame. Opens the newest snapshot at the start of a transfer, and closes it after the last chunk.
+    /// Reads a chunk that fits into a frame. Opens the newest snapshot at the start of a transfer. It stays open after the last chunk,
+    /// because that chunk may be sent again.
     async fn read(&mut self, read: ChunkRead) -> Result<Chunk, String> {
         let ChunkRead { to, index, offset } = read;
         if self.sending.get(&to).is_none_or(|reader| Some(reader.mark().index) != index) {
@@ -139,9 +153,6 @@ impl SnapshotIo {
             return Err(format!("its members take {members} bytes, and a frame has no space left for data"));
         }
         let bytes = reader.read_at(offset, capacity).await.map_err(|error| error.to_string())?;
-        if offset + bytes.len() as u64 >= total {
-            self.sending.remove(&to);
-        }
         Ok(Chunk { mark, total, offset, bytes })
     }
 

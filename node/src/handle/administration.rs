@@ -4,7 +4,7 @@
 //! effect, for example because there was no leader, is retried until its deadline. No other request is retried.
 
 use consensus_api::{Error, GroupId, Index, Membership, MembershipError, NodeId, StateMachine};
-use replica::{AdminRequest, NODE_STOPPED};
+use replica::{AdminRequest, NODE_STOPPED, ReadLevel};
 use tokio::sync::oneshot;
 
 use crate::handle::Node;
@@ -21,7 +21,7 @@ impl<S: StateMachine, D> Node<S, D> {
     /// # Errors
     /// As for [`read`](Self::read).
     pub async fn members(&self) -> Result<Membership, Error> {
-        self.read(|_| ()).await?;
+        self.read_barrier(ReadLevel::Linearizable).await?;
         self.shared().call(Request::Members).await
     }
 
@@ -38,7 +38,7 @@ impl<S: StateMachine, D> Node<S, D> {
         self.administer(AdminRequest::AddLearner { node: node.into(), address: address.into() }).await
     }
 
-    /// Promotes a learner to a voter once it has caught up with the log. Until then, quorums do not include it.
+    /// Promotes a learner to a voter once its log and its state machine have caught up. Until then, quorums do not include it.
     ///
     /// # Errors
     /// As for [`add_learner`](Self::add_learner). Also [`Error::Refused`] if the learner does not catch up. The membership is then
@@ -123,6 +123,8 @@ impl<S: StateMachine, D> Node<S, D> {
     /// newest snapshot already does, no new snapshot is taken. To include all writes that completed on any node, call [`read`](Self::read)
     /// first.
     ///
+    /// For an [`OnDisk`](crate::OnDisk), the snapshot is a checkpoint: the node flushes the database, and copies nothing.
+    ///
     /// This needs no other node, so it also works without a leader. It takes as long as writing the state to disk, after any snapshot in
     /// progress. Dropping the future does not cancel the snapshot.
     ///
@@ -169,14 +171,21 @@ mod tests {
     use crate::driver::status_publisher::StatusPublisher;
     use crate::fixtures::{Idle, follower, identity};
     use crate::handle::budget::Budget;
-    use crate::handle::shared::{NodeShared, RequestSender};
+    use crate::handle::shared::{NodeShared, RequestSender, Resources};
+    use crate::handle::ticket::ReadFn;
 
     /// Returns the error of a call whose request the node drops after a panic, before it publishes the cause.
     fn error_of<A, F: Future<Output = Result<A, Error>>>(ask: impl FnOnce(Node<Idle>) -> F) -> Error {
         let config = NodeConfig::default();
         let (budget, requests, mut receiver) = Budget::channel(config.request_bytes_max, None);
         let (publisher, status) = StatusPublisher::new(follower(), Upgrade::default());
-        let snapshots = Weak::<NoSnapshots>::new();
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let resources = Resources {
+            snapshots: Weak::<NoSnapshots>::new(),
+            clock: std::sync::Arc::new(crate::SystemClock::new()),
+            pool: crate::pool::Pool::new("test", 0, runtime.handle().clone()),
+            database_error: None,
+        };
         let shared = NodeShared::new(
             &identity(),
             GroupId::ZERO,
@@ -184,13 +193,15 @@ mod tests {
             RequestSender { requests, budget },
             status,
             &config,
-            snapshots,
+            resources,
         );
         let mut response = pin!(ask(Node::new(shared)));
         loop {
             assert!(response.as_mut().now_or_never().is_none(), "the node has not ended yet");
             match receiver.try_recv().ok() {
-                Some(Request::Read { read, .. }) => read(Ok(&Idle)),
+                Some(Request::Read { read: ReadFn::Barrier(sender), .. }) => {
+                    drop(sender.send(Ok(Index::ZERO)));
+                }
                 Some(request) => drop(request),
                 None => break,
             }

@@ -9,7 +9,7 @@ use consensus_api::{
     Clock, Error, Payload, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotReader, StateMachine, StorageError,
 };
 use futures::FutureExt;
-use replica::{SnapshotHeader, panic_message};
+use replica::{ReadLevel, SnapshotHeader, panic_message};
 use tokio::io::AsyncWrite;
 
 use crate::backup::BackupInfo;
@@ -41,7 +41,7 @@ impl<S: StateMachine, D> Node<S, D> {
     /// As for [`read`](Self::read) and [`take_snapshot`](Self::take_snapshot). Also [`Error::Refused`] with the error of `to`. Without a
     /// leader the error is [`Error::NoLeader`]; [`backup_local`](Self::backup_local) needs no leader.
     pub async fn backup(&self, to: impl AsyncWrite + Unpin + Send) -> Result<BackupInfo, Error> {
-        self.read(|_| ()).await?;
+        self.read_barrier(ReadLevel::Linearizable).await?;
         self.backup_local(to).await
     }
 

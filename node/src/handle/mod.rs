@@ -4,10 +4,13 @@ mod administration;
 mod backup;
 mod batch;
 pub(crate) mod budget;
+pub(crate) mod changes;
 pub(crate) mod host_budget;
 mod observation;
 pub(crate) mod permit;
+mod reads;
 pub(crate) mod request;
+pub(crate) mod responder;
 pub(crate) mod shared;
 pub(crate) mod shared_status;
 mod supervision;
@@ -25,7 +28,7 @@ use bytes::Bytes;
 use consensus_api::{ClusterName, Error, Index, NodeId, Payload, SessionOp, StateMachine};
 use futures::FutureExt;
 use futures::future::{Either, ready, select};
-use replica::{NODE_STOPPED, ReadLevel, SessionAnswer, UNIQUE_SESSION};
+use replica::{NODE_STOPPED, ReadLevel, SessionAnswer, TIMER_SESSION, UNIQUE_SESSION};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::RecvError;
 
@@ -150,6 +153,9 @@ impl<S: StateMachine, D> Node<S, D> {
         K: FnOnce(SessionAnswer) -> T + Send + 'static,
     {
         let checked = match op {
+            SessionOp::Command { session: TIMER_SESSION, .. } => {
+                Err(Error::SessionExpired { session: TIMER_SESSION })
+            }
             SessionOp::Command { .. } => self.check(command),
             SessionOp::Open { .. } | SessionOp::Close { .. } => Ok(Encoded::default()),
         };
@@ -231,11 +237,14 @@ impl<S: StateMachine, D> Node<S, D> {
         }
     }
 
-    /// Runs a linearizable read. `read` sees every write that completed on any node before this call. The state machine applies nothing
-    /// while `read` runs, so it should be fast.
+    /// Runs a linearizable read. `read` sees every write that completed on any node before this call.
+    ///
+    /// A state machine in memory applies nothing while `read` runs, so `read` should be fast. For a slow read, return a cheap clone of the
+    /// state. The reads of an [`OnDisk`](crate::OnDisk) run on up to 32 other threads, beside `apply` and beside each other.
     ///
     /// # Errors
-    /// [`Error::NoLeader`] if no leader confirmed the read in time. [`Error::Stopped`] if the node has stopped. A read is safe to retry.
+    /// [`Error::NoLeader`] if no leader confirmed the read in time, and [`Error::Lagging`] if the state machine did not reach the read in
+    /// time. [`Error::Stopped`] if the node has stopped. A read is safe to retry.
     pub fn read<A, F>(&self, read: F) -> impl Future<Output = Result<A, Error>> + Send + use<S, D, A, F>
     where
         A: Send + 'static,
@@ -270,16 +279,25 @@ impl<S: StateMachine, D> Node<S, D> {
         A: Send + 'static,
         F: FnOnce(&S) -> A + Send + 'static,
     {
-        let shared = self.shared.clone();
         let (sender, receiver) = oneshot::channel();
-        let read: ReadFn<S> = Box::new(move |state| {
-            let panicked = |_| Error::Refused { reason: "the read panicked".to_owned() };
-            let response =
-                state.and_then(|state| catch_unwind(AssertUnwindSafe(|| read(state))).map_err(panicked));
-            let unsent = sender.send(response);
+        let read = move |state: Result<&S, Error>| {
+            let run =
+                |state| catch_unwind(AssertUnwindSafe(|| read(state))).map_err(|_| reads::read_panicked());
+            let unsent = sender.send(state.and_then(run));
             // If the caller has stopped waiting, the result is dropped here, which may panic too.
             let _ = catch_unwind(AssertUnwindSafe(|| drop(unsent)));
-        });
+        };
+        self.submit_read(level, ReadFn::State(Box::new(read)), receiver)
+    }
+
+    /// Sends a read to the node, and returns the future of its result. `receiver` gets that result.
+    fn submit_read<A: Send + 'static>(
+        &self,
+        level: ReadLevel,
+        read: ReadFn<S>,
+        receiver: oneshot::Receiver<Result<A, Error>>,
+    ) -> impl Future<Output = Result<A, Error>> + Send + use<S, D, A> {
+        let shared = self.shared.clone();
         let bytes = shared.cost_of(READ_BYTES);
         let submitted = shared.submit_or_wait(bytes, Request::Read { level, read, bytes });
         async move {

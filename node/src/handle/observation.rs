@@ -1,5 +1,7 @@
 //! The methods of [`Node`] that report its status, its leader and the progress of an upgrade.
 
+use std::sync::Arc;
+
 use consensus_api::{ClusterId, Error, NodeId, StateMachine};
 use replica::{Status, Upgrade};
 use tokio::sync::watch;
@@ -21,6 +23,12 @@ impl<S: StateMachine, D> Node<S, D> {
     /// cluster, and while a member runs a version before 0.1.2.
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.shared.origin.get().map(|origin| origin.id)
+    }
+
+    /// Returns the last error of the database of an [`OnDisk`](crate::OnDisk), with its type and its sources. [`Status::stopped`] has only
+    /// the text of the error.
+    pub fn database_error(&self) -> Option<Arc<dyn std::error::Error + Send + Sync>> {
+        self.shared.database_error.as_ref().and_then(|last_error| last_error())
     }
 
     /// Returns the leader, if this node knows it. This is cheaper than [`status`](Self::status).

@@ -29,6 +29,11 @@ impl PermitIssuer {
 }
 
 impl Permit {
+    /// Returns a permit of the same budget that holds no bytes.
+    pub(crate) fn empty(&self) -> Self {
+        self.issuer.permit(0)
+    }
+
     /// Moves the bytes of all `permits` into a single permit, so that a single access to the budget releases them.
     pub(crate) fn merged<'a>(mut permits: impl Iterator<Item = &'a mut Self>) -> Option<Self> {
         let first = permits.next()?;

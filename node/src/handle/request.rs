@@ -1,7 +1,8 @@
 //! [`Request`]: the messages from a node's handles to its driver.
 
 use bytes::Bytes;
-use consensus_api::{Error, Index, Membership, NodeId, SessionOp, StateMachine};
+use consensus_api::{Entry, Error, Index, Membership, NodeId, SessionOp, StateMachine, StorageError};
+use futures::future::BoxFuture;
 use replica::{AdminRequest, ReadLevel, SessionAnswer};
 use tokio::sync::oneshot;
 
@@ -15,6 +16,7 @@ pub(crate) enum Request<S: StateMachine> {
     ProposeInSession { op: Box<SessionOp>, command: Bytes, waiter: Waiter<S::Response>, bytes: usize },
     Read { level: ReadLevel, read: ReadFn<S>, bytes: usize },
     Administer { admin_request: Box<AdminRequest>, response: oneshot::Sender<Result<(), Error>> },
+    ReadLog { first: Index, response: oneshot::Sender<LogRead> },
     Members(oneshot::Sender<Membership>),
     Warn(String),
     Fail(String),
@@ -22,6 +24,9 @@ pub(crate) enum Request<S: StateMachine> {
     Snapshot(oneshot::Sender<Result<Index, Error>>),
     Stop(oneshot::Sender<()>),
 }
+
+/// A read of applied entries, or the compacted index if the first entry is compacted.
+pub(crate) type LogRead = Result<BoxFuture<'static, Result<Vec<Entry>, StorageError>>, Index>;
 
 /// A request, and the receiver of its response.
 pub(crate) type WithReceiver<S, A> = (Request<S>, oneshot::Receiver<WriteResult<A>>);
@@ -82,11 +87,16 @@ impl<S: StateMachine> Request<S> {
             Self::Propose { waiter, .. }
             | Self::ProposeBatch { waiter, .. }
             | Self::ProposeInSession { waiter, .. } => waiter.fail(error),
-            Self::Read { read, .. } => read(Err(error)),
+            Self::Read { read, .. } => read.fail(error),
             Self::Administer { response, .. } => drop(response.send(Err(error))),
             Self::Snapshot(response) => drop(response.send(Err(error))),
             // The caller sees that its channel is closed.
-            Self::Members(_) | Self::Warn(_) | Self::Fail(_) | Self::SuggestAddress(..) | Self::Stop(_) => {}
+            Self::ReadLog { .. }
+            | Self::Members(_)
+            | Self::Warn(_)
+            | Self::Fail(_)
+            | Self::SuggestAddress(..)
+            | Self::Stop(_) => {}
         }
     }
 }

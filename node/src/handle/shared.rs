@@ -1,9 +1,12 @@
 //! [`NodeShared`]: the state that all handles of a node share.
 
+use std::future::poll_fn;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
+use consensus_api::database::LastError;
 use consensus_api::{
-    ClusterName, EngineName, Error, GroupId, Identity, NodeId, SnapshotStorage, StateMachine,
+    Clock, ClusterName, EngineName, Error, GroupId, Identity, NodeId, SnapshotStorage, StateMachine, Timing,
 };
 use replica::{NodeConfig, RUNTIME_GONE, SharedOrigin, Status};
 use tokio::sync::mpsc::UnboundedSender;
@@ -12,6 +15,7 @@ use tokio::sync::oneshot;
 use crate::handle::budget::{Budget, WaitToken};
 use crate::handle::request::Request;
 use crate::handle::shared_status::SharedStatus;
+use crate::pool::Pool;
 
 /// The request channel, the budget, the status and the constant properties of a node.
 pub(crate) struct NodeShared<S: StateMachine> {
@@ -28,6 +32,19 @@ pub(crate) struct NodeShared<S: StateMachine> {
     pub(crate) command_bytes_max: usize,
     pub(crate) batch_bytes_max: usize,
     pub(crate) status: SharedStatus,
+    pub(crate) timing: Timing,
+    clock: Arc<dyn Clock>,
+    /// The threads for queries on a view of the state.
+    pub(crate) pool: Arc<Pool>,
+    pub(crate) database_error: Option<LastError>,
+}
+
+/// The parts of a running node that its handles use directly.
+pub(crate) struct Resources {
+    pub(crate) snapshots: Weak<dyn SnapshotStorage>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) pool: Arc<Pool>,
+    pub(crate) database_error: Option<LastError>,
 }
 
 /// The sending end of a node's request channel, with the budget that limits it.
@@ -47,8 +64,9 @@ impl<S: StateMachine> NodeShared<S> {
         sender: RequestSender<S>,
         status: SharedStatus,
         config: &NodeConfig,
-        snapshots: Weak<dyn SnapshotStorage>,
+        resources: Resources,
     ) -> Self {
+        let Resources { snapshots, clock, pool, database_error } = resources;
         Self {
             cluster: identity.cluster.clone(),
             origin,
@@ -62,6 +80,18 @@ impl<S: StateMachine> NodeShared<S> {
             command_bytes_max: config.command_bytes_max,
             batch_bytes_max: config.batch_bytes_max(),
             status,
+            timing: config.timing(),
+            clock,
+            pool,
+            database_error,
+        }
+    }
+
+    /// Waits for `duration` on the node's clock.
+    pub(crate) async fn sleep(&self, duration: Duration) {
+        if !duration.is_zero() {
+            let (deadline, mut timer) = (self.clock.now() + duration, self.clock.timer());
+            poll_fn(|cx| timer.poll_until(cx, deadline)).await;
         }
     }
 

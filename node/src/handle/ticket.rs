@@ -1,12 +1,15 @@
 //! [`ProposalTicket`] and [`ReadTicket`]: the response channel and the budget permit of a pending request.
 
 use std::fmt;
+use std::sync::{Arc, Mutex};
 
-use consensus_api::{Error, Index};
-use replica::{Reply, SessionAnswer, caught};
+use consensus_api::{Error, Index, StateMachine, Time};
+use replica::{Applier, Reply, SessionAnswer, caught};
 use tokio::sync::oneshot;
 
 use crate::handle::permit::Permit;
+use crate::handle::responder::Responder;
+use crate::lock::lock;
 
 const KEEP_PANICKED: &str = "the caller's `keep` function panicked";
 
@@ -18,6 +21,7 @@ pub(crate) type WriteResult<A> = Result<(Index, A), Error>;
 pub(crate) struct ProposalTicket<A> {
     pub(crate) waiter: Waiter<A>,
     pub(crate) permit: Permit,
+    pub(crate) deadline: Time,
 }
 
 /// The response channel of a proposal.
@@ -29,6 +33,8 @@ pub(crate) enum Waiter<A> {
     Batch(Box<BatchResponses<A>>),
     /// Receives the response to a session request.
     Session(SessionWaiter),
+    /// Forwards all responses of an entry to tickets that the driver may fail meanwhile.
+    Shared(Arc<Mutex<Responder<A>>>),
 }
 
 /// Passes a session response through the client's `keep` function, and sends the result.
@@ -64,7 +70,7 @@ impl<A> ProposalTicket<A> {
     /// Delivers a response. The write has taken effect even if the client has stopped waiting. Returns the ticket if it expects more
     /// responses.
     pub(crate) fn respond(self, index: Index, reply: Reply<A>) -> Option<Self> {
-        let Self { waiter, permit } = self;
+        let Self { waiter, permit, deadline } = self;
         // The waiter and the entry kind are chosen together, so the reply always has the matching kind.
         match (waiter, reply) {
             (Waiter::Command(waiter), Reply::Answer(response)) => {
@@ -73,16 +79,25 @@ impl<A> ProposalTicket<A> {
             (Waiter::Batch(mut batch), Reply::Answer(response)) => {
                 batch.responses.push(response);
                 if batch.responses.len() < batch.count {
-                    return Some(Self { waiter: Waiter::Batch(batch), permit });
+                    return Some(Self { waiter: Waiter::Batch(batch), permit, deadline });
                 }
                 drop(batch.waiter.send(Ok((index, batch.responses))));
             }
             (Waiter::Session(waiter), Reply::Session(response)) => {
                 waiter.send(response.map(|response| (index, response)));
             }
+            (Waiter::Shared(responder), reply) => {
+                lock(&responder).respond(reply);
+                return Some(Self { waiter: Waiter::Shared(responder), permit, deadline });
+            }
             (waiter, _) => debug_assert!(false, "{} got a reply of another kind", waiter.kind()),
         }
         None
+    }
+
+    /// Returns the number of responses that this ticket still expects.
+    pub(crate) fn responses_left(&self) -> u32 {
+        if let Waiter::Batch(batch) = &self.waiter { (batch.count - batch.responses.len()) as u32 } else { 1 }
     }
 
     /// Fails the proposal with `error`.
@@ -112,6 +127,8 @@ impl<A> Waiter<A> {
             Self::Command(waiter) => drop(waiter.send(Err(error))),
             Self::Batch(batch) => drop(batch.waiter.send(Err(error))),
             Self::Session(waiter) => waiter.send(Err(error)),
+            // The clients see that their channels are closed.
+            Self::Shared(_) => {}
         }
     }
 
@@ -120,23 +137,81 @@ impl<A> Waiter<A> {
             Self::Command(_) => "a command",
             Self::Batch(_) => "a batch",
             Self::Session(_) => "a session",
+            Self::Shared(_) => "an entry",
         }
     }
 }
 
-/// A read's closure. It receives the state, or the error that prevents the read.
-pub(crate) type ReadFn<S> = Box<dyn FnOnce(Result<&S, Error>) + Send>;
+/// The work of a read. Each variant also receives the error that prevents the read.
+pub(crate) enum ReadFn<S> {
+    /// Reads the state machine.
+    State(Box<ReadState<S>>),
+    /// Reads or updates the applier.
+    Applier(Box<ReadApplier<S>>),
+    /// Receives the applied index.
+    Barrier(oneshot::Sender<Result<Index, Error>>),
+}
 
-/// A pending read, with its budget permit.
+type ReadState<S> = dyn FnOnce(Result<&S, Error>) + Send;
+type ReadApplier<S> = dyn FnOnce(Result<&mut Applier<S>, Error>) + Send;
+
+impl<S> ReadFn<S> {
+    /// Returns a read that runs `read` on the applier, and the receiver of its result.
+    pub(crate) fn on_applier<A: Send + 'static>(
+        read: impl FnOnce(&mut Applier<S>) -> A + Send + 'static,
+    ) -> (Self, oneshot::Receiver<Result<A, Error>>) {
+        let (sender, receiver) = oneshot::channel();
+        (Self::Applier(Box::new(move |applier| drop(sender.send(applier.map(read))))), receiver)
+    }
+
+    pub(crate) fn fail(self, error: Error) {
+        match self {
+            Self::State(read) => read(Err(error)),
+            Self::Applier(read) => read(Err(error)),
+            Self::Barrier(sender) => drop(sender.send(Err(error))),
+        }
+    }
+}
+
+/// A pending read, with its budget permit and its deadline.
 pub(crate) struct ReadTicket<S> {
     pub(crate) read: ReadFn<S>,
     pub(crate) permit: Permit,
+    pub(crate) deadline: Time,
 }
 
 impl<S> ReadTicket<S> {
-    /// Runs the read on `state`, or passes the error to it.
-    pub(crate) fn finish(self, state: Result<&S, Error>) {
+    /// Runs the read on the thread of the state machine.
+    pub(crate) fn run(self, applier: &mut Applier<S>)
+    where
+        S: StateMachine,
+    {
         drop(self.permit);
-        (self.read)(state);
+        match self.read {
+            ReadFn::State(read) => read(Ok(applier.machine())),
+            ReadFn::Applier(read) => read(Ok(applier)),
+            ReadFn::Barrier(sender) => drop(sender.send(Ok(applier.applied()))),
+        }
+    }
+
+    /// Runs a [`ReadFn::State`] on `state`, or passes the error to it.
+    pub(crate) fn run_on(self, state: Result<&S, Error>) {
+        drop(self.permit);
+        if let ReadFn::State(read) = self.read {
+            read(state);
+        }
+    }
+
+    /// Completes a [`ReadFn::Barrier`].
+    pub(crate) fn pass_barrier(self, applied: Index) {
+        drop(self.permit);
+        if let ReadFn::Barrier(sender) = self.read {
+            let _ = sender.send(Ok(applied));
+        }
+    }
+
+    pub(crate) fn fail(self, error: Error) {
+        drop(self.permit);
+        self.read.fail(error);
     }
 }

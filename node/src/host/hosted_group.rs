@@ -23,7 +23,7 @@ use crate::host::link::LinkState;
 use crate::host::mailbox::Notices;
 use crate::host::shared::HostShared;
 use crate::lock::lock;
-use crate::worker::pool::Pools;
+use crate::pool::Pools;
 
 /// The quiescence state of a replica on a host.
 #[allow(clippy::struct_excessive_bools, reason = "independent facts")]
@@ -178,6 +178,7 @@ impl HostedGroup {
         let has_to_send = || {
             !replica.is_quiet()
                 || self.leads
+                || replica.is_announcing()
                 || engine_status.role == Role::Candidate
                 || engine_status.leader.is_some() && replica.has_applied_all() && replica.is_version_pending()
         };

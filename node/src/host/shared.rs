@@ -16,7 +16,7 @@ use crate::host::link::{Link, Signal};
 use crate::host::mailbox::Mailboxes;
 use crate::host::outbox::Outbox;
 use crate::lock::lock;
-use crate::worker::pool::Pools;
+use crate::pool::Pools;
 
 /// The state that a host's task shares with the drivers of its groups.
 pub(crate) struct HostShared {

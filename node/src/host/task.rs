@@ -366,5 +366,6 @@ impl Drop for Task {
         drop(parts);
         shared.pools.machines.close();
         shared.pools.snapshots.close();
+        shared.pools.blocking.close();
     }
 }

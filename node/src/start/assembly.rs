@@ -10,15 +10,17 @@ use tokio::runtime::Handle;
 use tracing::Instrument;
 
 use crate::driver::inputs::RequestReceiver;
+use crate::driver::reads::DiskReads;
 use crate::driver::status_publisher::{StatusPublisher, status_of};
 use crate::driver::{Driver, DriverParts};
 use crate::handle::Node;
 use crate::handle::budget::Budget;
-use crate::handle::shared::{NodeShared, RequestSender};
+use crate::handle::shared::{NodeShared, RequestSender, Resources};
 use crate::handle::ticket::{ProposalTicket, ReadTicket};
 use crate::host::group_setup::GroupSetup;
 use crate::host::hosted_group::HostedGroup;
 use crate::metrics::Metrics;
+use crate::pool::{BLOCKING_THREADS, Pool};
 use crate::worker::WorkerSetup;
 use crate::worker::placement::Placement;
 use crate::worker::port::{Threads, WorkerPort};
@@ -44,17 +46,8 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
         group_setup: Option<GroupSetup>,
         runtime: &Handle,
     ) -> Result<Node<S, D>, StartError> {
-        let Self {
-            mut replica,
-            applier,
-            snapshots,
-            storage,
-            transport,
-            clock,
-            config,
-            placement,
-            verifies_snapshots,
-        } = self;
+        let Self { mut replica, applier, snapshots, storage, transport, clock, config, .. } = self;
+        let Self { placement, verifies_snapshots, .. } = self;
         match &group_setup {
             Some(GroupSetup { interned, .. }) => {
                 replica.share_config(interned.config(&config), interned.schema::<S::Command>());
@@ -68,15 +61,35 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
             config.request_bytes_max,
             group_transport.map(|group_transport| group_transport.shared.budget.clone()),
         );
-        let threads = group_transport.map_or(Threads::Own(identity.node), |group_transport| {
-            Threads::Shared(group_transport.shared.pools.clone())
-        });
+        let pools = group_transport.map(|group_transport| group_transport.shared.pools.clone());
+        let own_pool = || Pool::new("quorate-read", BLOCKING_THREADS, runtime.clone());
+        let pool = pools.as_ref().map_or_else(own_pool, |pools| pools.blocking.clone());
+        let threads = pools.map_or(Threads::Own(identity.node), Threads::Shared);
         let (publisher, status) =
             StatusPublisher::new(status_of(&replica, transport.peers()), replica.upgrade());
-        let weak_snapshots = Arc::downgrade(&snapshots);
+        let database = applier.database().cloned();
+        let disk_reads = database.clone().map(|database| Box::new(DiskReads::new(database, pool.clone())));
+        let transfer_storage = match &disk_reads {
+            Some(disk_reads) => Arc::new(disk_reads.snapshots(snapshots.clone(), requests.downgrade())),
+            None => snapshots.clone(),
+        };
+        let resources = Resources {
+            snapshots: Arc::downgrade(&transfer_storage),
+            clock: clock.clone(),
+            pool,
+            database_error: database.map(|database| database.last_error()),
+        };
         replica.log_time_passes(clock.now(), applier.log_time());
-        let setup =
-            WorkerSetup { applier, snapshots, runtime: runtime.clone(), placement, verifies_snapshots };
+        let (node, labels) = (identity.node, config.labels.clone());
+        let setup = WorkerSetup {
+            applier,
+            snapshots,
+            runtime: runtime.clone(),
+            placement,
+            verifies_snapshots,
+            node,
+            labels,
+        };
         let (mut worker, feedback) = WorkerPort::new(setup, threads);
         worker.place().map_err(no_thread)?;
         let parts = DriverParts {
@@ -86,20 +99,14 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
             transport,
             clock,
             receiver: RequestReceiver::new(receiver, budget.clone()),
+            disk_reads,
+            transfer_storage,
             publisher,
             metrics: Metrics::new(&identity, group),
         };
         runtime.spawn(Box::new(Driver::new(parts, worker, feedback)).run().in_current_span());
-        let group = group.unwrap_or(GroupId::ZERO);
-        Ok(Node::new(NodeShared::new(
-            &identity,
-            group,
-            origin,
-            RequestSender { requests, budget },
-            status,
-            &config,
-            weak_snapshots,
-        )))
+        let (group, sender) = (group.unwrap_or(GroupId::ZERO), RequestSender { requests, budget });
+        Ok(Node::new(NodeShared::new(&identity, group, origin, sender, status, &config, resources)))
     }
 }
 

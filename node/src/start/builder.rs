@@ -9,15 +9,16 @@ use consensus_api::{
     Clock, ClusterName, Engine, Identity, Incarnation, Index, LogStorage, LogSummary, Membership, NodeId,
     SnapshotStorage, StartError, StateMachine, StoreId, Transport,
 };
-use replica::{Applier, ApplyOn, NodeConfig, Replica, ReplicaSetup};
+use replica::{ApplyOn, NodeConfig, Replica, ReplicaSetup};
 use tokio::runtime::Handle;
 
 use crate::handle::Node;
 use crate::host::group_setup::GroupSetup;
 use crate::start::assembly::Parts;
 use crate::start::choice::Choice;
-use crate::start::initial_state::{restore_newest, save_initial_state};
+use crate::start::initial_state::{recover_applier, save_initial_state};
 use crate::system_clock::SystemClock;
+use crate::worker::block_on::run_on_thread;
 use crate::worker::fallback_runtime::FallbackRuntime;
 use crate::worker::placement::Placement;
 
@@ -211,6 +212,8 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
     /// Starts the node as a task on the current tokio runtime. Any runtime works; a single-threaded runtime is fastest on small machines.
     /// Returns once the log is recovered and the state machine is restored. A leader may not be elected yet.
     ///
+    /// This call blocks the thread meanwhile. Use [`start_async`](Self::start_async) if the runtime has other work.
+    ///
     /// # Errors
     /// [`StartError`] with the problem and the remedy.
     pub fn start(self) -> Result<Node<S, D>, StartError>
@@ -221,6 +224,25 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         T: Transport,
     {
         E::start(self)
+    }
+
+    /// Starts the node like [`start`](Self::start), but recovers the log and the state on another thread, so that the runtime keeps running.
+    /// If the future is dropped, the node stops as soon as it has started.
+    ///
+    /// # Errors
+    /// As for [`start`](Self::start).
+    pub async fn start_async(self) -> Result<Node<S, D>, StartError>
+    where
+        S: StateMachine,
+        D: 'static,
+        E: Choice + 'static,
+        L: LogStorage,
+        T: Transport,
+    {
+        let node = self.node;
+        run_on_thread(|| self.start())
+            .await
+            .map_err(|failure| StartError::Log { node, problem: failure.0 })?
     }
 
     /// Returns the name of the engine that wrote the storage's log, if the storage knows it.
@@ -275,17 +297,16 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         if !snapshots.is_available() {
             config.snapshot_every_bytes = 0;
         }
-        let persisted = machine.applied();
-        if persisted.is_some() {
-            config.apply_ahead_bytes_max = 0;
-        }
         let placement = Placement::of(&machine, config.apply_on, config.heartbeat);
         let first_members =
             recovered.outline.snapshot.as_ref().map_or(&initial_members, |mark| &mark.membership);
-        let mut applier =
-            Applier::new(machine, first_members.clone()).comparing_every(config.compare_every_entries);
         let fallback = FallbackRuntime::at_start(&runtime);
-        let snapshot = restore_newest(&mut applier, &*snapshots, node, &fallback)?;
+        let (applier, snapshot, snapshot_bytes) =
+            recover_applier(machine, first_members, &*snapshots, node, &fallback)?;
+        let mut applier = applier.comparing_every(config.compare_every_entries);
+        if applier.persisted_index().is_some() {
+            config.apply_ahead_bytes_max = 0;
+        }
         let start = ReplicaSetup {
             identity: identity.clone(),
             initial_members,
@@ -297,7 +318,8 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
             engine: engine.map_or_else(E::Options::default, |options| *options),
         };
         let mut replica = Replica::<E, _, _>::new(start, recovered)?;
-        check_persisted_index(node, persisted, replica.standing().last)?;
+        check_persisted_index(node, applier.persisted_index(), replica.standing().last)?;
+        replica.set_snapshot_bytes(snapshot_bytes);
         replica.attach(&mut applier, snapshots.is_available())?;
         save_initial_state(&mut replica, &mut applier, &*snapshots, &fallback)?;
         transport.attach(&identity)?;

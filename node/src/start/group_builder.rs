@@ -15,6 +15,7 @@ use crate::host::mailbox::Mailbox;
 use crate::lock::lock;
 use crate::start::builder::{Builder, check_members};
 use crate::start::choice::Choice;
+use crate::worker::block_on::run_on_thread;
 
 impl<D, E> Host<D, E> {
     /// Returns a builder for this host's replica of a group. The arguments are the group's ID, the IDs of all its initial members including
@@ -116,6 +117,21 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
             .hosted(group_setup, engine_options);
         let _guard = inner.runtime.enter();
         if joins { builder.join() } else { builder }.start().map_err(|error| error.in_group(group))
+    }
+
+    /// Starts the replica like [`start`](Self::start), but restores its state on another thread, so that the runtime keeps running.
+    ///
+    /// # Errors
+    /// As for [`start`](Self::start).
+    pub async fn start_async(self) -> Result<Node<S, D>, StartError>
+    where
+        D: 'static,
+        E: Choice + 'static,
+    {
+        let group = self.group;
+        run_on_thread(|| self.start())
+            .await
+            .map_err(|failure| StartError::Group { group, problem: failure.0 })?
     }
 }
 

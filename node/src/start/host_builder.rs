@@ -21,10 +21,10 @@ use crate::host::shared::{Counts, HostShared, Peers, Settings};
 use crate::host::storage::{AnyStorage, ErasedStorage};
 use crate::host::task::Task;
 use crate::host::{Host, HostInner};
+use crate::pool::{BLOCKING_THREADS, Pool, Pools};
 use crate::start::builder::{NoStorage, NoTransport, random_u64};
 use crate::start::choice::Choice;
 use crate::system_clock::SystemClock;
-use crate::worker::pool::{Pool, Pools};
 
 /// Number of threads that write snapshots.
 const SNAPSHOT_THREADS: usize = 2;
@@ -195,7 +195,11 @@ fn start(
     let shared = Arc::new(HostShared {
         settings,
         clock: clock.unwrap_or_else(|| Arc::new(SystemClock::new())),
-        pools: Arc::new(Pools { machines, snapshots: pool("quorate-snapshot", SNAPSHOT_THREADS) }),
+        pools: Arc::new(Pools {
+            machines,
+            snapshots: pool("quorate-snapshot", SNAPSHOT_THREADS),
+            blocking: pool("quorate-read", BLOCKING_THREADS),
+        }),
         budget: Arc::new(HostBudget::new(config.request_bytes_max)),
         counts: Counts::default(),
         stopped: OnceLock::new(),

@@ -1,9 +1,12 @@
 //! Restores a starting node's newest snapshot, or saves the initial state of a cluster with a single member.
 
-use consensus_api::{Engine, Failure, NodeId, SnapshotMark, SnapshotStorage, StartError, StateMachine};
+use consensus_api::{
+    Engine, Failure, Index, Membership, NodeId, SnapshotMark, SnapshotStorage, StartError, StateMachine,
+};
 use replica::{Applier, ApplyWork, Replica};
 use tokio::sync::watch;
 
+use crate::disk::archive::Checkpoint;
 use crate::worker::fallback_runtime::FallbackRuntime;
 use crate::worker::{restore, write_snapshot};
 
@@ -24,28 +27,48 @@ pub(super) fn save_initial_state<S: StateMachine, E: Engine, P, R>(
         }
     }
     let (_owner, owned) = watch::channel(());
-    let saved = applier
-        .snapshot()
-        .and_then(|point| Ok(fallback.within(|| write_snapshot(point, snapshots, owned))??));
+    let saved = if applier.database().is_some() {
+        fallback.within(|| write_snapshot(applier.snapshot_of(Checkpoint), snapshots, owned))
+    } else {
+        applier.snapshot().and_then(|point| fallback.within(|| write_snapshot(point, snapshots, owned)))
+    };
+    let saved = saved.and_then(|written| Ok(written?.0));
     replica.snapshot_taken(replica.now(), saved.map_err(|failure| failure.0));
     let node = replica.identity().node;
     replica.stopped().map_or(Ok(()), |cause| Err(StartError::Log { node, problem: cause.to_owned() }))
 }
 
-/// Restores the newest snapshot, if there is one.
-pub(super) fn restore_newest<S: StateMachine>(
+/// Returns the applier of a starting node, and the result of [`restore_newest`].
+pub(super) fn recover_applier<S: StateMachine>(
+    machine: S,
+    members: &Membership,
+    snapshots: &dyn SnapshotStorage,
+    node: NodeId,
+    fallback: &FallbackRuntime,
+) -> Result<(Applier<S>, Option<SnapshotMark>, u64), StartError> {
+    let unusable = |Failure(problem)| StartError::Log { node, problem };
+    let mut applier = Applier::open(machine, members.clone()).map_err(unusable)?;
+    let (snapshot, bytes) = restore_newest(&mut applier, snapshots, node, fallback)?;
+    applier.check_database(snapshot.as_ref().map_or(Index::ZERO, |mark| mark.index)).map_err(unusable)?;
+    Ok((applier, snapshot, bytes))
+}
+
+/// Restores the newest snapshot, if there is one. Returns its mark, and its size as [`restore`] does.
+fn restore_newest<S: StateMachine>(
     applier: &mut Applier<S>,
     snapshots: &dyn SnapshotStorage,
     node: NodeId,
     fallback: &FallbackRuntime,
-) -> Result<Option<SnapshotMark>, StartError> {
+) -> Result<(Option<SnapshotMark>, u64), StartError> {
     let timed_out = |failure: Failure| StartError::Log { node, problem: failure.0 };
-    let Some(newest) = fallback.wait(|| snapshots.latest()).map_err(timed_out)?? else { return Ok(None) };
+    let Some(newest) = fallback.wait(|| snapshots.latest()).map_err(timed_out)?? else {
+        return Ok((None, 0));
+    };
     let mark = newest.mark().clone();
     let problem = |failure: Failure| StartError::Log {
         node,
         problem: format!("the snapshot of entry {} cannot be restored: {failure}", mark.index),
     };
-    restore(applier, snapshots, &mark, fallback).map_err(problem)?;
-    Ok(Some(mark))
+    let bytes = restore(applier, snapshots, &mark, fallback).map_err(problem)?;
+    Ok((Some(mark), bytes))
 }

@@ -63,25 +63,27 @@ pub async fn restore_backup<E: Engine, S: StateMachine>(
     let (_caller, mut owner) = watch::channel(());
     let restore = move || {
         let backup = unless_abandoned(&mut owner, BackupReader::open(backup))?;
-        check::<S>(&backup, &cluster, &machine)?;
+        let applier = Applier::open(machine, initial_members.clone());
+        let applier = applier.map_err(|failure| state_error::<S>(&backup.info, failure))?;
+        check(&backup, &cluster, &applier)?;
         // Generation zero is below every generation of the new cluster.
         let (index, generation) = (backup.info.index, Generation::ZERO);
         let mark = SnapshotMark { index, generation, membership: initial_members };
         block_on(attach_empty::<E>(&name, node, &mut new))?;
         let copy = block_on(new.snapshots().begin(&mark))?;
         let copying = CopyingReader { backup, copy, owner, chunk: Bytes::new(), failed: None };
-        let machine = copying.restore(machine, mark.clone())?;
+        let machine = copying.restore(applier, mark.clone())?;
         block_on(begin_after_snapshot(&mut new, mark))?;
         Ok(machine)
     };
     run_on_thread(restore).await.map_err(|failure| refuse(node, failure.0))?
 }
 
-/// Checks that the backup belongs to `cluster`, and that `machine` can restore it.
+/// Checks that the backup belongs to `cluster`, and that `applier` can restore it.
 fn check<S: StateMachine>(
     backup: &BackupReader<impl AsyncRead>,
     cluster: &ClusterName,
-    machine: &S,
+    applier: &Applier<S>,
 ) -> Result<(), BackupError> {
     let info = &backup.info;
     if info.cluster != *cluster {
@@ -94,12 +96,12 @@ fn check<S: StateMachine>(
         let remedy = "its commands have another schema, so restore it with the program that wrote it";
         return Err(BackupError::Foreign { what: "service", found, expected, remedy });
     }
-    if let Some(persisted) = machine.applied().filter(|persisted| *persisted > Index::ZERO) {
+    if let Some(persisted) = applier.persisted_index().filter(|persisted| *persisted > Index::ZERO) {
         let cause =
             format!("it has a state of its own already, up to entry {persisted}; let it begin with none");
         return Err(state_error::<S>(info, Failure(cause)));
     }
-    let supported = ClusterVersion::with_machine(machine.machine_version());
+    let supported = ClusterVersion::with_machine(applier.machine().machine_version());
     supported.check(info.version, "the backup").map_err(|failure| state_error::<S>(info, failure))
 }
 
@@ -118,9 +120,12 @@ struct CopyingReader<R> {
 }
 
 impl<R: AsyncRead + Unpin> CopyingReader<R> {
-    /// Restores the state into `machine`, and finishes the snapshot if the whole backup is valid. Blocks.
-    fn restore<S: StateMachine>(mut self, machine: S, mark: SnapshotMark) -> Result<S, BackupError> {
-        let mut applier = Applier::new(machine, mark.membership.clone());
+    /// Restores the state into `applier`, and finishes the snapshot if the whole backup is valid. Blocks.
+    fn restore<S: StateMachine>(
+        mut self,
+        mut applier: Applier<S>,
+        mark: SnapshotMark,
+    ) -> Result<S, BackupError> {
         let restored = applier.restore(mark, &mut self);
         if let Some(failed) = self.failed {
             return Err(failed);

@@ -142,7 +142,8 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
 
     /// Initializes the log of `node`, an initial member of a new cluster, with all entries of this survivor. **This can lose data**: the
     /// survivor's `Display` output says what may be lost. Call it once for each initial member, with the same survivor. `machine` must be
-    /// in its initial state, and is returned with the survivor's state.
+    /// in its initial state, and is returned with the survivor's state. For an [`OnDisk`](crate::OnDisk), open a **copy** of the
+    /// survivor's directory, because the log alone does not hold that state.
     ///
     /// `loss_accepted_of` must be [the survivor's store ID](Self::store). It confirms that the operator has inspected this log, and
     /// prevents a script from recovering another log by accident.
@@ -229,8 +230,8 @@ impl<R: LogReader> SurvivorLog<R> {
     /// Restores the snapshot and replays the log up to the last entry. Blocks.
     fn state<S: StateMachine>(&self, machine: S) -> Result<Applier<S>, StartError> {
         let problem = |failure: Failure| refuse(self.node, failure.0);
-        check_persisted_index(self.node, machine.applied(), self.last)?;
-        let mut applier = Applier::new(machine, self.membership.clone());
+        let mut applier = Applier::open(machine, self.membership.clone()).map_err(problem)?;
+        check_persisted_index(self.node, applier.persisted_index(), self.last)?;
         // The IDs of the sessions in the log depend on the origin.
         applier.share_origin(&self.origin).map_err(problem)?;
         if let Some(mark) = &self.snapshot {
@@ -243,9 +244,7 @@ impl<R: LogReader> SurvivorLog<R> {
                 let missing = applier.applied().next();
                 return Err(refuse(self.node, format!("entry {missing} is gone from it")));
             }
-            for entry in entries {
-                applier.apply(&entry, |_| ()).map_err(problem)?;
-            }
+            applier.apply_all(&entries).map_err(problem)?;
         }
         Ok(applier)
     }

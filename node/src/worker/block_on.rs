@@ -116,6 +116,11 @@ impl WriteSnapshot {
         Self { snapshot, chunk, owner, panicked: None }
     }
 
+    /// Returns the number of bytes written.
+    pub(crate) fn len(&self) -> u64 {
+        self.snapshot.len() + self.chunk.len() as u64
+    }
+
     /// Makes the snapshot durable.
     pub(crate) fn finish(mut self) -> Result<(), StorageError> {
         self.flush_chunk()?;

@@ -3,29 +3,32 @@
 pub(crate) mod block_on;
 pub(crate) mod fallback_runtime;
 pub(crate) mod placement;
-pub(crate) mod pool;
 pub(crate) mod port;
-mod responder;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::{mem, thread};
 
 use consensus_api::{
-    Failure, Index, LogTime, Snapshot, SnapshotMark, SnapshotStorage, StateMachine, StorageError,
+    Entry, Failure, Index, LogTime, NodeId, Snapshot, SnapshotMark, SnapshotStorage, StateMachine,
+    StorageError,
 };
 use futures::channel::mpsc::UnboundedSender;
-use replica::{Applier, ApplyWork, ClusterVersion, PointInTime, catch_panic, caught};
+use replica::{
+    Announcement, Applier, ApplyWork, ClusterVersion, PendingTimer, PointInTime, Tickets, catch_panic, caught,
+};
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tracing::Span;
 
+use crate::disk::archive::Checkpoint;
 use crate::handle::permit::Permit;
+use crate::handle::responder::Responder;
 use crate::handle::ticket::{ProposalTicket, ReadTicket};
+use crate::pool::Pool;
 use crate::worker::block_on::{Owner, ReadSnapshot, WriteSnapshot, wait_for};
 use crate::worker::fallback_runtime::FallbackRuntime;
 use crate::worker::placement::Placement;
-use crate::worker::pool::Pool;
-use crate::worker::responder::Responder;
 
 /// An item of apply work, with the tickets of the state machine `S`.
 pub(crate) type ApplyWorkOf<S> = ApplyWork<ProposalTicket<<S as StateMachine>::Response>>;
@@ -47,6 +50,12 @@ pub(crate) enum Feedback {
     Version(ClusterVersion),
     /// The log time of a restored snapshot.
     LogTime(LogTime),
+    /// The earliest timer of the state machine has changed.
+    Timer(Option<Box<PendingTimer>>),
+    /// The announcement that this node has to propose has changed.
+    Announcement(Option<Announcement>),
+    /// The size of a snapshot that was written or restored.
+    SnapshotBytes(u64),
     SnapshotTaken(Result<SnapshotMark, String>),
     Failed(Failure),
 }
@@ -65,6 +74,12 @@ pub(crate) struct Worker<S: StateMachine> {
     writing: Option<oneshot::Receiver<()>>,
     /// The last version that was reported.
     version: ClusterVersion,
+    /// The last timer that was reported.
+    timer: Option<Box<PendingTimer>>,
+    /// Whether the last report had an announcement.
+    is_announcing: bool,
+    node: NodeId,
+    labels: BTreeMap<String, String>,
     /// Whether snapshots of any size are verified.
     verifies_snapshots: bool,
     pub(crate) placement: Placement,
@@ -80,6 +95,8 @@ pub(crate) struct WorkerSetup<S> {
     pub(crate) runtime: Handle,
     pub(crate) placement: Placement,
     pub(crate) verifies_snapshots: bool,
+    pub(crate) node: NodeId,
+    pub(crate) labels: BTreeMap<String, String>,
 }
 
 impl<S: StateMachine> Worker<S> {
@@ -89,10 +106,10 @@ impl<S: StateMachine> Worker<S> {
         feedback: UnboundedSender<Feedback>,
         writers: Option<Arc<Pool>>,
     ) -> (Self, watch::Sender<()>) {
-        let WorkerSetup { applier, snapshots, runtime, placement, verifies_snapshots } = setup;
+        let WorkerSetup { applier, snapshots, runtime, placement, verifies_snapshots, node, labels } = setup;
         let (owner_sender, owner) = watch::channel(());
         let (version, writing, failed) = (applier.cluster_version(), None, false);
-        let worker = Self {
+        let mut worker = Self {
             applier,
             snapshots,
             feedback,
@@ -100,11 +117,18 @@ impl<S: StateMachine> Worker<S> {
             owner,
             writing,
             version,
+            timer: None,
+            is_announcing: false,
+            node,
+            labels,
             verifies_snapshots,
             placement,
             writers,
             failed,
         };
+        let mut reports = Vec::new();
+        let failed = worker.report_schedule(&mut reports).err().map(Feedback::Failed);
+        reports.into_iter().chain(failed).for_each(|report| worker.report(report));
         (worker, owner_sender)
     }
 
@@ -123,6 +147,25 @@ impl<S: StateMachine> Worker<S> {
         }
     }
 
+    /// Executes `works`, and appends the reports to `feedback`. Consecutive batches of entries are applied together, so that a state on disk
+    /// commits its whole backlog at once.
+    pub(crate) fn execute_all(&mut self, works: impl Iterator<Item = Work<S>>, feedback: &mut Vec<Feedback>) {
+        let mut works = works.peekable();
+        while let Some(mut work) = works.next() {
+            while let Work::Apply(batch) = &mut work
+                && let Some(Work::Apply(next)) = works.next_if(|next| matches!(next, Work::Apply(_)))
+            {
+                batch.extend(next);
+            }
+            self.execute(work, feedback);
+        }
+    }
+
+    /// Returns whether the state is on disk.
+    pub(crate) fn is_on_disk(&self) -> bool {
+        self.applier.database().is_some()
+    }
+
     /// Executes `works` in order, and appends the reports to `feedback`. Does nothing after a failure, because the node is about to stop.
     pub(crate) fn apply_all(
         &mut self,
@@ -132,7 +175,12 @@ impl<S: StateMachine> Worker<S> {
         if self.failed {
             return;
         }
-        let applied = works.try_for_each(|work| self.apply(work));
+        let applied = if self.is_on_disk() {
+            self.apply_on_disk(works)
+        } else {
+            works.try_for_each(|work| self.apply(work))
+        };
+        let applied = applied.and_then(|()| self.report_schedule(feedback));
         self.placement.check_may_block(self.applier.machine());
         match applied {
             Ok(()) => {
@@ -152,6 +200,50 @@ impl<S: StateMachine> Worker<S> {
         }
     }
 
+    /// Reports the state machine's timer and this node's announcement, if they have changed.
+    fn report_schedule(&mut self, feedback: &mut Vec<Feedback>) -> Result<(), Failure> {
+        let timer = self.applier.next_timer()?;
+        if timer.as_ref() != self.timer.as_deref() {
+            self.timer = timer.map(Box::new);
+            feedback.push(Feedback::Timer(self.timer.clone()));
+        }
+        if self.applier.take_members_changed() {
+            let announcement = self.applier.announcement(self.node, &self.labels)?;
+            if mem::replace(&mut self.is_announcing, announcement.is_some()) || self.is_announcing {
+                feedback.push(Feedback::Announcement(announcement));
+            }
+        }
+        Ok(())
+    }
+
+    /// Executes `works` for a state on disk. Consecutive entries share a transaction.
+    fn apply_on_disk(&mut self, works: impl Iterator<Item = ApplyWorkOf<S>>) -> Result<(), Failure> {
+        let (mut entries, mut responders) = (Vec::new(), Vec::new());
+        for work in works {
+            match work {
+                // After a restart, the database already has the first entries.
+                ApplyWork::Entry { entry, mut tickets } if entry.index > self.applier.applied() => {
+                    release_budget(&mut tickets);
+                    responders.push(Responder::new(entry.index, tickets));
+                    entries.push(entry);
+                }
+                work => {
+                    self.commit(&mem::take(&mut entries), mem::take(&mut responders))?;
+                    self.apply(work)?;
+                }
+            }
+        }
+        self.commit(&entries, responders)
+    }
+
+    /// Applies `entries` to a state on disk. The clients get their responses after the commit, so that their next reads see their writes.
+    fn commit(&mut self, entries: &[Entry], responders: Vec<Responder<S::Response>>) -> Result<(), Failure> {
+        for (replies, mut responder) in self.applier.apply_all(entries)?.into_iter().zip(responders) {
+            replies.into_iter().for_each(|reply| responder.respond(reply));
+        }
+        Ok(())
+    }
+
     /// Returns a report of the applied index.
     pub(crate) const fn progress(&self) -> Feedback {
         Feedback::Applied(self.applier.applied())
@@ -162,7 +254,7 @@ impl<S: StateMachine> Worker<S> {
         if self.failed {
             return;
         }
-        reads.for_each(|read| read.finish(Ok(self.applier.machine())));
+        reads.for_each(|read| read.run(&mut self.applier));
         self.placement.check_may_block(self.applier.machine());
     }
 
@@ -170,8 +262,7 @@ impl<S: StateMachine> Worker<S> {
     fn apply(&mut self, work: ApplyWorkOf<S>) -> Result<(), Failure> {
         match work {
             ApplyWork::Entry { entry, mut tickets } => {
-                // Release the budget before responding, because the client may send its next request at once.
-                drop(Permit::merged(tickets.as_mut_slice().iter_mut().map(|ticket| &mut ticket.permit)));
+                release_budget(&mut tickets);
                 if entry.index <= self.applier.applied() {
                     // The restored snapshot was newer than the requested snapshot, and includes this entry.
                     return Ok(());
@@ -187,24 +278,30 @@ impl<S: StateMachine> Worker<S> {
                 Ok(())
             }
             ApplyWork::Restore(mark) => {
-                restore(&mut self.applier, &*self.snapshots, &mark, &FallbackRuntime::not_needed())?;
+                let bytes =
+                    restore(&mut self.applier, &*self.snapshots, &mark, &FallbackRuntime::not_needed())?;
+                self.report(Feedback::SnapshotBytes(bytes));
                 self.report(Feedback::LogTime(self.applier.log_time()));
                 Ok(())
             }
+            ApplyWork::Snapshot if self.is_on_disk() => {
+                self.applier.flush()?;
+                self.write_in_background(self.applier.snapshot_of(Checkpoint));
+                Ok(())
+            }
             ApplyWork::Snapshot => {
-                self.take_snapshot();
+                match self.applier.snapshot() {
+                    Ok(point) if self.verifies_snapshots => self.write_in_background(point.verify_any_size()),
+                    Ok(point) => self.write_in_background(point),
+                    Err(failure) => self.report(Feedback::SnapshotTaken(Err(failure.0))),
+                }
                 Ok(())
             }
         }
     }
 
-    /// Takes a snapshot here, and writes it on another thread.
-    fn take_snapshot(&mut self) {
-        let point = match self.applier.snapshot() {
-            Ok(point) if self.verifies_snapshots => point.verify_any_size(),
-            Ok(point) => point,
-            Err(failure) => return self.report(Feedback::SnapshotTaken(Err(failure.0))),
-        };
+    /// Writes a snapshot on another thread.
+    fn write_in_background(&mut self, point: PointInTime<impl Snapshot>) {
         let (snapshots, feedback) = (self.snapshots.clone(), self.feedback.clone());
         let (runtime, owner) = (self.runtime.clone(), self.owner.clone());
         let (written_sender, writing) = oneshot::channel::<()>();
@@ -213,7 +310,10 @@ impl<S: StateMachine> Worker<S> {
             let _span = span.entered();
             let _guard = runtime.enter();
             let taken = match write_snapshot(point, &*snapshots, owner) {
-                Ok(mark) => Feedback::SnapshotTaken(Ok(mark)),
+                Ok((mark, bytes)) => {
+                    let _ = feedback.unbounded_send(Feedback::SnapshotBytes(bytes));
+                    Feedback::SnapshotTaken(Ok(mark))
+                }
                 // The log keeps growing until a later attempt succeeds.
                 Err(SnapshotError::Refused(cause)) => Feedback::SnapshotTaken(Err(cause)),
                 Err(SnapshotError::Panicked(failure)) => Feedback::Failed(failure),
@@ -246,17 +346,24 @@ impl<S: StateMachine> Worker<S> {
     }
 }
 
-/// Restores the newest snapshot, which must not be older than `mark`. Blocks.
+/// Releases the budget of an entry's requests. Call it before responding, because a client may send its next request at once.
+fn release_budget<A>(tickets: &mut Tickets<ProposalTicket<A>>) {
+    drop(Permit::merged(tickets.as_mut_slice().iter_mut().map(|ticket| &mut ticket.permit)));
+}
+
+/// Restores the newest snapshot, which must not be older than `mark`. Blocks. Returns the size in bytes that the next snapshot is expected
+/// to have.
 pub(crate) fn restore<S: StateMachine>(
     applier: &mut Applier<S>,
     snapshots: &dyn SnapshotStorage,
     mark: &SnapshotMark,
     fallback: &FallbackRuntime,
-) -> Result<(), Failure> {
+) -> Result<u64, Failure> {
     let newest = fallback.wait(|| snapshots.latest())?.map_err(|error| Failure(error.to_string()))?;
     let newest = newest.filter(|newest| newest.mark().index >= mark.index);
     let newest = newest.ok_or_else(|| Failure(format!("the snapshot of entry {} is gone", mark.index)))?;
-    applier.restore(newest.mark().clone(), &mut ReadSnapshot::new(&*newest, fallback))
+    applier.restore(newest.mark().clone(), &mut ReadSnapshot::new(&*newest, fallback))?;
+    Ok(if applier.database().is_some() { 0 } else { newest.len() })
 }
 
 /// The reason why a snapshot was not written.
@@ -276,12 +383,12 @@ impl From<SnapshotError> for Failure {
     }
 }
 
-/// Writes a snapshot to the storage. Blocks, and fails if `owner` closes first.
+/// Writes a snapshot to the storage. Blocks, and fails if `owner` closes first. Returns the mark and the size in bytes.
 pub(crate) fn write_snapshot<T: Snapshot>(
     point: PointInTime<T>,
     snapshots: &dyn SnapshotStorage,
     mut owner: Owner,
-) -> Result<SnapshotMark, SnapshotError> {
+) -> Result<(SnapshotMark, u64), SnapshotError> {
     let mark = point.mark.clone();
     let panicked =
         |message: &str| SnapshotError::Panicked(Failure(format!("its snapshot storage panicked: {message}")));
@@ -294,6 +401,7 @@ pub(crate) fn write_snapshot<T: Snapshot>(
         return Err(panicked(message));
     }
     written.map_err(|failure| SnapshotError::Refused(failure.0))?;
+    let bytes = writer.len();
     caught(|| writer.finish()).map_err(|message| panicked(&message))?.map_err(refused)?;
-    Ok(mark)
+    Ok((mark, bytes))
 }

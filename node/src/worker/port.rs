@@ -3,7 +3,7 @@
 use std::sync::{Arc, mpsc};
 use std::{io, mem, thread};
 
-use consensus_api::{Failure, NodeId, SnapshotStorage, StateMachine};
+use consensus_api::{Failure, NodeId, StateMachine};
 use futures::channel::mpsc::{UnboundedReceiver, unbounded};
 use replica::{ApplyOn, ApplyWork, caught};
 use tokio::sync::oneshot::{self, error::TryRecvError};
@@ -11,8 +11,8 @@ use tokio::sync::watch;
 use tracing::Span;
 
 use crate::handle::ticket::ReadTicket;
+use crate::pool::Pools;
 use crate::worker::block_on::{block_on, run_on_thread};
-use crate::worker::pool::Pools;
 use crate::worker::{ApplyWorkOf, Feedback, Work, Worker, WorkerSetup};
 
 /// Maximum number of commands in a batch on the node's task. A larger batch runs on a thread, because it would delay heartbeats even if
@@ -23,7 +23,6 @@ const COMMANDS_MAX: u32 = 5000;
 pub(crate) struct WorkerPort<S: StateMachine> {
     executor: Executor<S>,
     threads: Threads,
-    pub(crate) snapshots: Arc<dyn SnapshotStorage>,
     /// Dropping this sender, however the node ends, cancels a snapshot in progress.
     owner: watch::Sender<()>,
 }
@@ -58,11 +57,11 @@ struct Returned<S: StateMachine> {
 impl<S: StateMachine> WorkerPort<S> {
     /// Returns a port whose worker is on the node's task, and the receiver of the reports that the worker sends from other threads.
     pub(crate) fn new(setup: WorkerSetup<S>, threads: Threads) -> (Self, UnboundedReceiver<Feedback>) {
-        let ((feedback, reports), snapshots) = (unbounded(), setup.snapshots.clone());
+        let (feedback, reports) = unbounded();
         let writers =
             if let Threads::Shared(pools) = &threads { Some(pools.snapshots.clone()) } else { None };
         let (worker, owner) = Worker::new(setup, feedback, writers);
-        (Self { executor: Executor::Inline(Box::new(worker)), threads, snapshots, owner }, reports)
+        (Self { executor: Executor::Inline(Box::new(worker)), threads, owner }, reports)
     }
 
     /// Starts the dedicated thread, if the worker's placement requires it.
@@ -82,6 +81,11 @@ impl<S: StateMachine> WorkerPort<S> {
     /// Returns whether the worker is on the node's task, and so has no pending work.
     pub(crate) const fn is_idle(&self) -> bool {
         matches!(self.executor, Executor::Inline(_))
+    }
+
+    /// Returns whether the worker runs its next work at once, on the node's task.
+    pub(crate) fn is_inline(&self) -> bool {
+        matches!(&self.executor, Executor::Inline(worker) if worker.placement.on() == ApplyOn::Inline)
     }
 
     /// Drains `works` into the worker. An inline worker appends its reports to `feedback` at once. Returns `false` if the worker is lost.
@@ -235,7 +239,7 @@ fn run_on_pool<S: StateMachine>(
     let (return_to, returned) = oneshot::channel();
     pools.machines.run(move || {
         let (reports, mut feedback) = (worker.feedback.clone(), Vec::new());
-        let result = caught(|| works.into_iter().for_each(|work| worker.execute(work, &mut feedback)));
+        let result = caught(|| worker.execute_all(works.into_iter(), &mut feedback));
         // Return the worker before reporting, and always report. A report wakes the driver, which then takes the worker back.
         feedback.push(result.map_or_else(panicked, |()| worker.progress()));
         drop(return_to.send(worker));
@@ -256,7 +260,11 @@ fn run<S: StateMachine>(
     let report = |feedback: &mut Vec<_>| feedback.drain(..).for_each(|it| drop(reports.unbounded_send(it)));
     let result = caught(|| {
         for work in &works {
-            worker.execute(work, &mut feedback);
+            if worker.is_on_disk() {
+                worker.execute_all(std::iter::once(work).chain(works.try_iter()), &mut feedback);
+            } else {
+                worker.execute(work, &mut feedback);
+            }
             if worker.placement.on() == ApplyOn::Inline {
                 return true;
             }

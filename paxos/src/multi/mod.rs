@@ -255,6 +255,10 @@ impl Engine for MultiPaxos {
         self.on_host_heartbeat(member, at);
     }
 
+    fn record_applied(&mut self, member: NodeId, applied: Index) {
+        self.change.record_applied(member, applied);
+    }
+
     fn hasten_election(&mut self, now: Time, is_first: bool) {
         let waits = matches!(&self.state, State::Following(following) if !following.leader_active);
         self.timers.campaign_early_if_first(now, is_first && waits);

@@ -83,7 +83,9 @@ pub(crate) fn from_store_refusal(refusal: &Refusal) -> Status {
 pub(crate) fn from_node_error(error: &Error) -> Status {
     match error {
         Error::NoLeader { .. } => no_leader(),
-        Error::OutcomeUnknown { .. } => Status::unavailable("etcdserver: request timed out"),
+        Error::OutcomeUnknown { .. } | Error::Lagging { .. } => {
+            Status::unavailable("etcdserver: request timed out")
+        }
         Error::Busy { .. } => too_many_requests(),
         Error::TooLarge { .. } => Status::invalid_argument(TOO_LARGE),
         Error::StorageFull => Status::resource_exhausted("etcdserver: mvcc: database space exceeded"),

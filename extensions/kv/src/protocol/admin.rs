@@ -151,7 +151,7 @@ async fn snapshot(node: &Node<Store>) -> Result<Index, Error> {
 fn error_reply(error: &Error, status: &Status) -> Reply {
     let word = match error {
         Error::OutcomeUnknown { .. } => "TIMEOUT",
-        Error::NoLeader { .. } | Error::Stopped { .. } => "CLUSTERDOWN",
+        Error::NoLeader { .. } | Error::Lagging { .. } | Error::Stopped { .. } => "CLUSTERDOWN",
         _ => "ERR",
     };
     let advice = match error {

@@ -5,7 +5,8 @@ use std::io;
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
-    ApplyContext, ClusterId, Entry, Failure, Generation, Index, Membership, SessionId, Snapshot, StateMachine,
+    ApplyContext, ClusterId, Entry, Failure, Generation, Index, LogTime, Membership, SessionId, Snapshot,
+    StateMachine,
 };
 use sha2::{Digest, Sha256};
 
@@ -36,7 +37,9 @@ impl<S: StateMachine> Applier<S> {
         if let Some(origin) = snapshot_origin.get() {
             self.accept_origin(*origin)?;
         }
+        self.have_members_changed = true;
         match (self.cluster_id(), self.machine_cluster) {
+            _ if self.disk.is_some() => self.check_database_cluster(),
             (Some(log), Some(state)) if log != state && self.persisted > Some(Index::ZERO) => {
                 Err(Failure(format!(
                     "the state machine's data belongs to cluster ID {state}, and the log belongs to cluster ID {log}; give this node \
@@ -59,6 +62,10 @@ impl<S: StateMachine> Applier<S> {
     #[doc(hidden)]
     pub fn leave_cluster(&mut self) -> Result<(), Failure> {
         self.origin = SharedOrigin::default();
+        if self.disk.is_some() {
+            self.generation = Generation::ZERO;
+            return self.rewrite_records();
+        }
         self.store_cluster_id()
     }
 
@@ -85,7 +92,7 @@ impl<S: StateMachine> Applier<S> {
 
     /// Returns the agreed version, raised for a cluster that got its ID at its bootstrap. Such a cluster has no agreement entry for cluster
     /// IDs.
-    fn version_with_origin(&self) -> ClusterVersion {
+    pub(super) fn version_with_origin(&self) -> ClusterVersion {
         let is_from_bootstrap = self.origin.get().is_some_and(|origin| origin.initial.is_some());
         if is_from_bootstrap { self.version.highest(ClusterVersion::BOOTSTRAPPED) } else { self.version }
     }
@@ -94,7 +101,10 @@ impl<S: StateMachine> Applier<S> {
     pub(super) fn snapshot_header(&self) -> SnapshotHeader {
         let version = self.version_with_origin();
         let origin = self.origin.get().copied().filter(|_| version.has_cluster_ids());
-        SnapshotHeader { origin, ..SnapshotHeader::new(self.time, version) }
+        let mut extension = Vec::new();
+        self.control.encode(&mut extension);
+        self.skipped.encode(&mut extension);
+        SnapshotHeader { origin, extension: extension.into(), ..SnapshotHeader::new(self.time, version) }
     }
 
     /// Stores the cluster ID in a persistent state machine, unless it is stored already.
@@ -138,11 +148,19 @@ impl<S: StateMachine> Applier<S> {
         &self,
         keeps_snapshots: bool,
     ) -> Result<(InitialState, Option<StateChecksum>), Failure> {
+        let index = if keeps_snapshots { INITIAL_STATE_INDEX } else { Index::ZERO };
+        if let Some(database) = self.database() {
+            let state = database.initial_digest().map(|content| InitialState {
+                index,
+                content,
+                ..InitialState::BLANK
+            });
+            return Ok((state.unwrap_or(InitialState::BLANK), None));
+        }
         let checksum = catch_panic(|| Ok(StateChecksum::of(self.machine.snapshot_at(0))?)).ok();
         if checksum.is_some_and(StateChecksum::is_blank) {
             return Ok((InitialState::BLANK, checksum));
         }
-        let index = if keeps_snapshots { INITIAL_STATE_INDEX } else { Index::ZERO };
         Ok((InitialState { index, content: self.content_digest()?, ..InitialState::BLANK }, checksum))
     }
 
@@ -154,11 +172,20 @@ impl<S: StateMachine> Applier<S> {
     }
 
     /// Returns the digest of the log time, the sessions and the canonical encoding of the state.
+    ///
+    /// Equal databases have different files. So the index, the log time and the sessions identify a state on disk. An imported state has no
+    /// log time, and matches only the same snapshot.
     fn content_digest(&self) -> Result<[u8; 16], Failure> {
         let mut digest = Digesting::new(());
         io::Write::write_all(&mut digest, &self.time.0.to_le_bytes())?;
         self.sessions.snapshot().write_to(self.time, &mut digest)?;
-        catch_panic(|| Ok(self.machine.snapshot_at(self.version.machine).write_canonical(&mut digest)?))?;
+        if self.disk.is_none() {
+            catch_panic(|| {
+                Ok(self.machine.snapshot_at(self.version.machine).write_canonical(&mut digest)?)
+            })?;
+        } else if self.time == LogTime::ZERO {
+            return Ok(self.stored_digest);
+        }
         Ok(digest.finish())
     }
 }

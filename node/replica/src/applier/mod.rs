@@ -1,11 +1,14 @@
 //! [`Applier`]: owns the state machine, and applies committed entries to it.
 
+mod control;
+pub(crate) mod disk;
 pub(crate) mod divergence;
 pub(crate) mod identity;
 pub(crate) mod initial_snapshot;
 pub(crate) mod point_in_time;
 mod responses;
 pub(crate) mod sessions;
+pub(crate) mod skipped;
 #[cfg(test)]
 mod tests;
 pub(crate) mod verification;
@@ -14,16 +17,21 @@ use std::cell::Cell;
 use std::io::{self, Read};
 
 use bytes::Bytes;
+use consensus_api::database::Execute;
 use consensus_api::mutation::mutated;
 use consensus_api::{
     ApplyContext, ClusterId, Entry, EntryKind, Error, Failure, Generation, Index, LogTime, Membership,
     Payload, SessionOp, SnapshotMark, StateMachine,
 };
 
+use crate::applier::control::ControlState;
+use crate::applier::disk::DiskState;
 use crate::applier::divergence::DivergenceDetector;
 pub use crate::applier::point_in_time::PointInTime;
 use crate::applier::sessions::{Limits, Lookup, Sessions};
+use crate::applier::skipped::Skipped;
 use crate::cluster_version::ClusterVersion;
+use crate::control_entry::{Announcement, LABELS_SESSION, TIMER_SESSION};
 use crate::origin::initial_state::Digesting;
 use crate::origin::{Origin, SharedOrigin};
 use crate::panics::caught;
@@ -40,6 +48,12 @@ pub struct Applier<S> {
     membership: Membership,
     time: LogTime,
     sessions: Sessions,
+    control: ControlState,
+    skipped: Skipped,
+    /// Whether the members, their labels or the agreed version have changed since the last report.
+    have_members_changed: bool,
+    /// Set for a state on disk.
+    disk: Option<Box<DiskState<S>>>,
     divergence: DivergenceDetector,
     /// The agreed cluster version as of the last applied entry.
     version: ClusterVersion,
@@ -72,6 +86,10 @@ impl<S: StateMachine> Applier<S> {
             membership: members,
             time: LogTime::ZERO,
             sessions: Sessions::new(&Limits::CURRENT),
+            control: ControlState::default(),
+            skipped: Skipped::default(),
+            have_members_changed: true,
+            disk: None,
         }
     }
 
@@ -90,6 +108,7 @@ impl<S: StateMachine> Applier<S> {
             self.applied = self.applied.max(initial.index);
         }
         self.membership = members;
+        self.have_members_changed = true;
     }
 
     /// Takes the state digest that is due to be proposed, with the index of the entry that it follows.
@@ -127,6 +146,23 @@ impl<S: StateMachine> Applier<S> {
         self.supported_version
     }
 
+    /// Returns the commands in the log that were not applied.
+    #[doc(hidden)]
+    pub const fn skipped(&self) -> &Skipped {
+        &self.skipped
+    }
+
+    /// Reports that the log is compacted up to `index`.
+    #[doc(hidden)]
+    pub fn log_compacted(&mut self, index: Index) {
+        self.skipped.forget_upto(index.min(self.applied));
+    }
+
+    /// Returns whether a persistent state machine held the entry `index` at startup.
+    fn is_persisted(&self, index: Index) -> bool {
+        self.persisted.is_some_and(|persisted| persisted >= index)
+    }
+
     /// Returns whether a persistent state machine is ahead of the entries that were replayed since startup.
     pub(crate) fn is_ahead(&self) -> bool {
         self.persisted.is_some_and(|persisted| persisted > self.applied)
@@ -138,24 +174,45 @@ impl<S: StateMachine> Applier<S> {
     /// [`Failure`] if the state machine fails or panics, or if a command cannot be decoded. The entry then counts as not applied, and the
     /// caller must not apply further entries.
     pub fn apply(&mut self, entry: &Entry, reply: impl FnMut(Reply<S::Response>)) -> Result<(), Failure> {
+        if self.disk.is_none() {
+            return self.apply_entry(entry, &mut None, reply);
+        }
+        self.apply_all(std::slice::from_ref(entry))?.into_iter().flatten().for_each(reply);
+        Ok(())
+    }
+
+    /// Applies the next entry. For a state on disk, `execute` applies a command in the open transaction.
+    fn apply_entry(
+        &mut self,
+        entry: &Entry,
+        execute: &mut Option<Execute<'_, S>>,
+        reply: impl FnMut(Reply<S::Response>),
+    ) -> Result<(), Failure> {
         if entry.index != self.applied.next() {
             return Err(Failure(format!("entry {} does not follow entry {}", entry.index, self.applied)));
         }
         self.time = self.time.max(entry.time);
         self.sync_with_origin()?;
+        let at = self.context_at(entry, 0);
         match entry.kind {
             EntryKind::Sessions if ClusterVersion::agreed_in(entry).is_some() => {
                 self.apply_agreement(entry)?;
+                self.have_members_changed = true;
+                // The new version may be the first whose state machine wants the members.
+                if !self.control.labels.is_empty() {
+                    self.pass_members(at, execute).map_err(|failure| apply_failure(at, &failure.0))?;
+                }
             }
-            // The state machine has already persisted this entry.
-            _ if self.persisted.is_some_and(|persisted| persisted >= entry.index) => {}
-            EntryKind::Commands => self.apply_commands(entry, reply)?,
-            EntryKind::Sessions => self.apply_sessions(entry, reply)?,
+            EntryKind::Sessions => self.apply_sessions(entry, execute, reply)?,
+            EntryKind::Membership => {
+                self.membership =
+                    Membership::decode(&entry.body).map_err(|error| Failure(error.to_string()))?;
+                self.pass_members(at, execute).map_err(|failure| apply_failure(at, &failure.0))?;
+            }
+            _ if self.is_persisted(entry.index) => {}
+            EntryKind::Commands => self.apply_commands(entry, execute, reply)?,
             EntryKind::Digest => self.divergence.record_report(entry, &self.membership)?,
-            EntryKind::Membership | EntryKind::Noop => {}
-        }
-        if entry.kind == EntryKind::Membership {
-            self.membership = Membership::decode(&entry.body).map_err(|error| Failure(error.to_string()))?;
+            EntryKind::Noop => {}
         }
         self.applied = entry.index;
         self.generation = entry.generation;
@@ -194,6 +251,7 @@ impl<S: StateMachine> Applier<S> {
     fn apply_commands(
         &mut self,
         entry: &Entry,
+        execute: &mut Option<Execute<'_, S>>,
         mut reply: impl FnMut(Reply<S::Response>),
     ) -> Result<(), Failure> {
         let current = Cell::new(self.context_at(entry, 0));
@@ -203,12 +261,10 @@ impl<S: StateMachine> Applier<S> {
             let command = command.map_err(|error| Failure(error.to_string()))?;
             Ok((at, decode_command(command)?))
         });
-        let (machine, mut responded) = (&mut self.machine, 0);
-        let applied = catch_panic(|| {
-            machine.apply_batch(commands, |response| {
-                responded += 1;
-                reply(Reply::Answer(response));
-            })
+        let mut responded = 0;
+        let applied = self.execute_all(commands, execute, |response| {
+            responded += 1;
+            reply(Reply::Answer(response));
         });
         applied.map_err(|failure| apply_failure(current.get(), &failure.0))?;
         if responded == entry.count {
@@ -221,12 +277,13 @@ impl<S: StateMachine> Applier<S> {
     fn apply_sessions(
         &mut self,
         entry: &Entry,
+        execute: &mut Option<Execute<'_, S>>,
         mut reply: impl FnMut(Reply<S::Response>),
     ) -> Result<(), Failure> {
         for (offset, command) in (0..).zip(entry.commands()) {
             let at = self.context_at(entry, offset);
             let command = command.map_err(|error| apply_failure(at, &error.to_string()))?;
-            let response = self.apply_in_session(entry, at, command);
+            let response = self.apply_in_session(entry, at, command, execute);
             reply(Reply::Session(response.map_err(|failure| apply_failure(at, &failure.0))?));
         }
         Ok(())
@@ -236,12 +293,31 @@ impl<S: StateMachine> Applier<S> {
         ApplyContext { index: entry.index, offset, time: self.time }
     }
 
-    /// Applies a command of a session, and returns its response.
-    fn apply_command(&mut self, at: ApplyContext, command: Bytes) -> Result<S::Response, Failure> {
-        let (machine, mut only_response) = (&mut self.machine, None);
-        catch_panic(|| {
-            let command = decode_command(command)?;
-            machine.apply_batch(std::iter::once(Ok((at, command))), |response| only_response = Some(response))
+    /// Passes commands to the open transaction of a state on disk, or else to the state machine.
+    fn execute_all(
+        &mut self,
+        mut commands: impl Iterator<Item = Result<(ApplyContext, S::Command), Failure>>,
+        execute: &mut Option<Execute<'_, S>>,
+        mut reply: impl FnMut(S::Response),
+    ) -> Result<(), Failure> {
+        catch_panic(|| match execute {
+            Some(execute) => commands.try_for_each(|command| {
+                command.and_then(|(at, command)| execute(at, command)).map(&mut reply)
+            }),
+            None => self.machine.apply_batch(commands, reply),
+        })
+    }
+
+    /// Applies a single command, and returns its response.
+    fn execute(
+        &mut self,
+        at: ApplyContext,
+        command: S::Command,
+        execute: &mut Option<Execute<'_, S>>,
+    ) -> Result<S::Response, Failure> {
+        let mut only_response = None;
+        self.execute_all(std::iter::once(Ok((at, command))), execute, |response| {
+            only_response = Some(response);
         })?;
         only_response.ok_or_else(|| Failure("the state machine returned no response".to_owned()))
     }
@@ -252,6 +328,7 @@ impl<S: StateMachine> Applier<S> {
         entry: &Entry,
         at: ApplyContext,
         mut command: Bytes,
+        execute: &mut Option<Execute<'_, S>>,
     ) -> Result<Result<SessionAnswer, Error>, Failure> {
         let op = SessionOp::decode(&mut command).map_err(|error| Failure(error.to_string()))?;
         let (session, sequence, acknowledged) = match op {
@@ -264,14 +341,33 @@ impl<S: StateMachine> Applier<S> {
                 return Ok(Ok(SessionAnswer::Opened(session)));
             }
             SessionOp::Close { session } => {
+                if session == LABELS_SESSION
+                    && self.version.has_cluster_ids()
+                    && let Some(announcement) = Announcement::decode(command)
+                {
+                    self.apply_announcement(at, entry.proposal.node, announcement, execute)?;
+                }
                 self.sessions.close(session, at.time);
                 return Ok(Ok(SessionAnswer::Closed));
             }
             SessionOp::Command { session, sequence, acknowledged } => (session, sequence, acknowledged),
         };
-        Ok(match self.sessions.receive(session, sequence, acknowledged, at.time) {
+        let lookup = if session == TIMER_SESSION {
+            if self.fire_timer(at, Index(sequence), LogTime(acknowledged), command.clone(), execute)? {
+                return Ok(Ok(SessionAnswer::CarriedOut));
+            }
+            Lookup::Unknown
+        } else if self.is_persisted(at.index) {
+            Lookup::Unknown
+        } else {
+            self.sessions.receive(session, sequence, acknowledged, at.time)
+        };
+        if lookup != Lookup::New && !mutated("node/duplicates-not-recorded") {
+            self.skipped.push(at.index, at.offset..at.offset + 1);
+        }
+        Ok(match lookup {
             Lookup::New => {
-                let response = self.apply_command(at, command)?;
+                let response = self.execute(at, catch_panic(|| decode_command(command))?, execute)?;
                 let bytes = responses::encode(&response, at);
                 if !mutated("node/answers-not-remembered") {
                     self.sessions.cache_response(session, sequence, bytes.clone());
@@ -294,6 +390,13 @@ impl<S: StateMachine> Applier<S> {
         if self.is_ahead() {
             return Err(Failure("the state machine is ahead of the entries replayed so far".to_owned()));
         }
+        catch_panic(|| Ok(self.machine.snapshot_at(self.version.machine)))
+            .map(|state| self.snapshot_of(state))
+    }
+
+    /// Takes a snapshot that has `state` in place of the state machine's data.
+    #[doc(hidden)]
+    pub fn snapshot_of<T>(&self, state: T) -> PointInTime<T> {
         let mut mark = SnapshotMark {
             index: self.applied,
             generation: self.generation,
@@ -302,10 +405,9 @@ impl<S: StateMachine> Applier<S> {
         if mutated("node/snapshot-of-the-wrong-index") {
             mark.index = mark.index.prev();
         }
-        let state = catch_panic(|| Ok(self.machine.snapshot_at(self.version.machine)))?;
         let header = self.snapshot_header();
         let verifier = verification::Verifier::of::<S>(self.version.machine);
-        Ok(PointInTime { mark, header, sessions: self.sessions.snapshot(), state, verifier })
+        PointInTime { mark, header, sessions: self.sessions.snapshot(), state, verifier }
     }
 
     /// Restores a snapshot. A persistent state machine that has already reached the snapshot's index keeps its state.
@@ -336,25 +438,53 @@ impl<S: StateMachine> Applier<S> {
         from: &mut dyn Read,
         is_own_cluster: bool,
     ) -> Result<(), Failure> {
-        let SnapshotHeader { time, version, origin, has_sessions } = SnapshotHeader::read_from(from)?;
-        self.supported_version.check(version, "the snapshot")?;
-        origin.filter(|_| is_own_cluster).map_or(Ok(()), |origin| self.accept_origin(origin))?;
+        let header = SnapshotHeader::read_from(from)?;
+        self.supported_version.check(header.version, "the snapshot")?;
+        header.origin.filter(|_| is_own_cluster).map_or(Ok(()), |origin| self.accept_origin(origin))?;
         let limits = &Limits::CURRENT;
-        let sessions = if has_sessions { Sessions::restore(limits, from)? } else { Sessions::new(limits) };
-        self.version = version;
-        if self.persisted.is_none_or(|persisted| persisted < mark.index) {
+        let sessions =
+            if header.has_sessions { Sessions::restore(limits, from)? } else { Sessions::new(limits) };
+        if self.disk.is_some() {
+            return self.restore_database(mark, &header, sessions, from);
+        }
+        if !self.is_persisted(mark.index) {
             let machine = &mut self.machine;
-            catch_panic(|| machine.restore_at(version.machine, from))?;
+            catch_panic(|| machine.restore_at(header.version.machine, from))?;
             self.machine_cluster = self.machine.cluster_id();
             self.store_cluster_id()?;
         }
-        self.announce_version()?;
-        self.time = time;
+        self.adopt_snapshot(mark, &header, sessions)?;
+        self.announce_version()
+    }
+
+    /// Replaces everything except the state machine with the content of a snapshot.
+    fn adopt_snapshot(
+        &mut self,
+        mark: SnapshotMark,
+        header: &SnapshotHeader,
+        sessions: Sessions,
+    ) -> Result<(), Failure> {
+        (self.control, self.skipped) = (ControlState::default(), Skipped::after(mark.index));
+        if !header.extension.is_empty() {
+            let cut_short = |_| Failure("the header of the snapshot is cut short".to_owned());
+            let mut extension = header.extension.clone();
+            (self.control, self.skipped) =
+                (ControlState::decode(&mut extension).map_err(cut_short)?, Skipped::default());
+            self.skipped.extend_from(&mut extension).map_err(cut_short)?;
+        }
+        if mark.generation == Generation::ZERO {
+            // The snapshot begins a new cluster, whose members announce their own labels.
+            self.control.labels.clear();
+        }
+        (self.version, self.time, self.have_members_changed) = (header.version, header.time, true);
         if mutated("node/log-time-not-restored") {
             self.time = LogTime::ZERO;
         }
         if !mutated("node/snapshot-without-sessions") {
             self.sessions = sessions;
+        }
+        if self.disk.is_some() {
+            self.sessions.start_journal();
         }
         self.applied = mark.index;
         self.generation = mark.generation;
@@ -363,8 +493,7 @@ impl<S: StateMachine> Applier<S> {
     }
 }
 
-const NO_SESSIONS: &str =
-    "this state machine persists its own state, which cannot include the cached responses of sessions";
+const NO_SESSIONS: &str = "this state machine persists its own state, which cannot include the cached responses of sessions; implement `DiskStateMachine`";
 const ACKNOWLEDGED: &str =
     "the client has acknowledged this command already, and no longer waits for its response";
 

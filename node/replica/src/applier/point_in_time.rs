@@ -26,6 +26,18 @@ impl<T> PointInTime<T> {
     pub fn verify_any_size(self) -> Self {
         Self { verifier: Verifier { any_size: true, ..self.verifier }, ..self }
     }
+
+    /// Returns the mark, and the header and the sessions as they precede the state machine's data.
+    #[doc(hidden)]
+    pub fn into_prefix(self) -> io::Result<(SnapshotMark, Vec<u8>)> {
+        let mut prefix = Vec::new();
+        self.write_prefix(&mut prefix).map(|()| (self.mark, prefix))
+    }
+
+    fn write_prefix(&self, out: &mut dyn Write) -> io::Result<()> {
+        self.header.write_to(out)?;
+        self.sessions.write_to(self.header.time, out)
+    }
 }
 
 impl<T> fmt::Debug for PointInTime<T> {
@@ -40,8 +52,7 @@ impl<T: Snapshot> PointInTime<T> {
     /// # Errors
     /// The error of `out`, or the reason why the written state cannot be restored.
     pub fn write_to(self, out: &mut dyn Write) -> io::Result<()> {
-        self.header.write_to(out)?;
-        self.sessions.write_to(self.header.time, out)?;
+        self.write_prefix(out)?;
         self.verifier.write(self.state, out)
     }
 }

@@ -8,6 +8,7 @@
 //! cache is bounded in 3 ways: the client acknowledges responses, each session has an idle timeout, and [`Limits`] evict the session that
 //! would expire first. A command of an expired session is rejected, and never applied again.
 
+mod journal;
 mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -58,6 +59,8 @@ pub(crate) struct Sessions {
     /// The sessions by expiry time.
     by_expiry: BTreeSet<(LogTime, SessionId)>,
     responses_bytes: usize,
+    /// The changes that a state on disk has not stored yet. `None` for other states.
+    journal: Option<Vec<u8>>,
 }
 
 /// One client's session.
@@ -107,11 +110,12 @@ const BEYOND_WINDOW: &str =
 
 impl Sessions {
     pub(crate) const fn new(limits: &'static Limits) -> Self {
-        Self { limits, table: BTreeMap::new(), by_expiry: BTreeSet::new(), responses_bytes: 0 }
+        Self { limits, table: BTreeMap::new(), by_expiry: BTreeSet::new(), responses_bytes: 0, journal: None }
     }
 
     /// Opens a session. If the table is full, evicts the session that would expire first.
     pub(crate) fn open(&mut self, id: SessionId, idle_max_ms: u64, now: LogTime) {
+        self.record(journal::OPEN, id, &[now.0, idle_max_ms]);
         self.expire(now);
         while self.table.len() >= self.limits.sessions_max {
             self.evict_first(None);
@@ -125,6 +129,7 @@ impl Sessions {
 
     /// Closes a session, if it exists.
     pub(crate) fn close(&mut self, id: SessionId, now: LogTime) {
+        self.record(journal::CLOSE, id, &[now.0]);
         self.expire(now);
         self.remove(id);
     }
@@ -137,6 +142,7 @@ impl Sessions {
         acknowledged: u64,
         now: LogTime,
     ) -> Lookup {
+        self.record(journal::RECEIVE, id, &[now.0, sequence, acknowledged]);
         self.expire(now);
         let Some(session) = self.table.get_mut(&id) else { return Lookup::Unknown };
         let session = Arc::make_mut(session);
@@ -165,6 +171,7 @@ impl Sessions {
     pub(crate) fn cache_response(&mut self, id: SessionId, sequence: u64, response: Option<Bytes>) {
         let Limits { responses_bytes_max: bytes_max, response_bytes_max, .. } = *self.limits;
         let response = response.filter(|response| response.len() <= response_bytes_max);
+        self.record_response(id, sequence, response.as_ref());
         let mut cached = response.map_or(CachedResponse::TooLarge, CachedResponse::Response);
         while self.responses_bytes + cached.cost_bytes() > bytes_max && self.evict_first(Some(id)) {}
         if self.responses_bytes + cached.cost_bytes() > bytes_max {

@@ -71,6 +71,8 @@ pub(crate) enum PeerMessage<M> {
     Members(Membership),
     /// The sender's command schema. It is sent to a member that has reported its version and has a different schema.
     PayloadSchema(PayloadSchema),
+    /// A learner's applied index, for its leader. It is sent only in a cluster with an ID, because earlier versions cannot decode it.
+    Applied(Index),
 }
 
 /// A peer message that does not come from the engine.
@@ -134,6 +136,7 @@ impl<M: Message> PeerMessage<M> {
             | Self::StoreVerdict { .. }
             | Self::Readmit { .. }
             | Self::MembersWanted
+            | Self::Applied(_)
             | Self::Members(_)
             | Self::PayloadSchema(_)
             | Self::StateChecksum(_)
@@ -172,6 +175,7 @@ impl<M: Message> PeerMessage<M> {
             Self::MembersWanted => 16,
             Self::Members(_) => 17,
             Self::PayloadSchema(_) => 18,
+            Self::Applied(_) => 19,
         }
     }
 
@@ -239,6 +243,7 @@ impl<M: Message> PeerMessage<M> {
             Self::StoreQuery | Self::MembersWanted => {}
             Self::Members(members) => out.put_slice(&members.encode()),
             Self::PayloadSchema(schema) => out.put_slice(&schema.encode()),
+            Self::Applied(index) => out.put_u64_le(index.0),
             Self::Clocks(message) => message.encode(out),
             Self::Readmit { lost } => out.put_u128_le(lost.0),
             Self::StoreVerdict { asked, verdict } => {
@@ -337,6 +342,7 @@ impl<M: Message> PeerMessage<M> {
                 return Ok(Self::Members(members));
             }
             18 => return Ok(Self::PayloadSchema(PayloadSchema::decode(from))),
+            19 => Self::Applied(Index(from.try_get_u64_le()?)),
             _ => return Err(MessageError("unknown kind")),
         };
         if from.has_remaining() { Err(MessageError("bytes are left over")) } else { Ok(message) }

@@ -45,17 +45,20 @@ impl InitialState {
 }
 
 /// Computes the digest of the bytes that are written to it, or read through it from `R`.
-pub(crate) struct Digesting<R = ()> {
+#[derive(Debug)]
+pub struct Digesting<R = ()> {
     sha: Sha256,
     reader: R,
 }
 
 impl<R> Digesting<R> {
-    pub(crate) fn new(from: R) -> Self {
+    /// Returns a digest of no bytes.
+    pub fn new(from: R) -> Self {
         Self { sha: Sha256::new(), reader: from }
     }
 
-    pub(crate) fn finish(self) -> [u8; 16] {
+    /// Returns the first 128 bits of the SHA-256 digest.
+    pub fn finish(self) -> [u8; 16] {
         truncated(self.sha)
     }
 }

@@ -19,6 +19,7 @@ pub(crate) mod quiescence;
 mod recovery;
 pub(crate) mod requests;
 mod rollback;
+mod scheduled;
 pub(crate) mod snapshot_transfer;
 mod timers;
 mod transport_events;
@@ -48,6 +49,7 @@ use crate::replica::requests::proposals::InternalProposal;
 pub use crate::replica::requests::proposals::NODE_STOPPED;
 use crate::replica::requests::queue::QueuedCommand;
 use crate::replica::rollback::RollbackGuard;
+use crate::replica::scheduled::Scheduled;
 use crate::replica::snapshot_transfer::SnapshotTransfers;
 
 /// Buffers that are reused between steps.
@@ -76,10 +78,14 @@ pub struct Replica<E: Engine, P, R> {
     log: LogState<E::Message>,
     apply: Apply,
     requests: Requests<P, R>,
+    /// Set while the state machine has a timer, or this node has to announce its labels.
+    scheduled: Option<Box<Scheduled>>,
     log_clock: LogClock,
     transfers: SnapshotTransfers,
     members: WatchedMembers<E::Options>,
     rollback: RollbackGuard,
+    /// The earliest time at which this node, as a learner, reports its applied index again.
+    report_applied_at: Time,
     defers_commit_notice: bool,
     stopped: Option<String>,
     buffers: Buffers<E::Message>,
@@ -190,7 +196,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         self.maintain_members(Self::check_removal);
         if self.requests.proposals.has_expired(now) {
+            self.requests.proposals.is_apply_behind = self.is_apply_behind();
             self.requests.proposals.expire_unproposed(now);
+        }
+        if self.scheduled.is_some() {
+            self.propose_scheduled();
         }
         if self.cx.activity == Activity::Awake {
             self.maintain_members(Self::maintain_addresses);
@@ -215,6 +225,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
+    /// Returns whether this node has a leader, and committed entries wait because the state machine has a backlog.
+    fn is_apply_behind(&self) -> bool {
+        let queue = &self.apply.queue;
+        self.cx.engine_status.leader.is_some() && queue.next() <= self.log.commit && !queue.has_capacity()
+    }
+
     /// Runs membership upkeep, unless the members are steady, which is the common case.
     #[inline]
     fn maintain_members(&mut self, work: fn(&mut Self)) {
@@ -225,7 +241,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Fails the reads that have timed out, and outputs the reads that the state machine can serve.
     fn end_reads(&mut self) {
-        self.requests.reads.expire(self.cx.now);
+        self.requests.reads.expire(self.cx.now, self.log.commit);
         let mut applied = self.apply.queue.applied();
         if mutated("node/read-before-applied") {
             applied = Index(u64::MAX);

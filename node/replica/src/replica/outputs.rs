@@ -105,8 +105,21 @@ pub struct Tickets<P> {
 }
 
 impl<P> Tickets<P> {
-    pub(crate) fn new(timed_out: u32, tickets: Vec<P>) -> Self {
+    /// Returns the tickets of an entry whose first `timed_out` commands have none.
+    #[doc(hidden)]
+    pub fn new(timed_out: u32, tickets: Vec<P>) -> Self {
         Self { timed_out, tickets: tickets.into_iter() }
+    }
+
+    /// Takes the next ticket if `is_expired` selects it. `commands` returns the number of responses that a ticket still expects.
+    #[doc(hidden)]
+    pub fn take_expired(
+        &mut self,
+        is_expired: impl Fn(&P) -> bool,
+        commands: impl Fn(&P) -> u32,
+    ) -> Option<P> {
+        self.timed_out += commands(self.tickets.as_slice().first().filter(|ticket| is_expired(ticket))?);
+        self.tickets.next()
     }
 
     /// Returns the remaining tickets. Empty for an entry that another node proposed.

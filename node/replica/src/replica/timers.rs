@@ -29,6 +29,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             if requests.reads.has_no_work() { Time::MAX } else { requests.reads.next_deadline() },
             // A leader whose disk is full tries to transfer leadership again.
             log.disk_space.next_transfer(cx),
+            // The timer of the state machine is due, or the labels are proposed again.
+            self.scheduled_at(),
             if transfers.is_empty() { Time::MAX } else { self.deadline_of_transfers() },
             if members.is_steady() { Time::MAX } else { self.deadline_of_members() },
         ];

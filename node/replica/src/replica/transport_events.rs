@@ -218,6 +218,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 }
             }
             PeerMessage::DurableStates { .. } => self.history_received(from, store, attachment),
+            PeerMessage::Applied(index) => self.learner_applied(from, index),
             PeerMessage::MembersWanted => self.members.peers.send_addresses(from, effective, cx),
             PeerMessage::Members(members) => {
                 self.members.peers.addresses_received(from, &members, effective, cx);
@@ -254,6 +255,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 self.step(Event::Message { from, message, entries: &mut entries });
             }
             self.buffers.entries = entries;
+        }
+        if self.cx.now >= self.report_applied_at && E::CAPABILITIES.membership_change {
+            self.report_applied(from);
         }
     }
 

@@ -34,6 +34,8 @@ pub(crate) struct ApplyQueue {
     /// Bytes of entries dispatched since the newest snapshot.
     bytes_since_snapshot: u64,
     entries_since_snapshot: u64,
+    /// The factor by which the size of the newest snapshot extends the snapshot interval.
+    interval_factor: u64,
     snapshotting: bool,
     /// Whether a request waits for a snapshot.
     is_snapshot_requested: bool,
@@ -74,6 +76,9 @@ enum Compaction {
     Begun,
 }
 
+/// Size in bytes up to which a snapshot never extends the snapshot interval.
+const SMALL_SNAPSHOT_BYTES: u64 = 64 << 20;
+
 /// Bounds on the distance in bytes between 2 sampled log offsets.
 const POINT_BYTES_MAX: u64 = 256 << 10;
 const POINT_BYTES_MIN: u64 = 512;
@@ -98,6 +103,7 @@ impl ApplyQueue {
             loading: false,
             bytes_since_snapshot: 0,
             entries_since_snapshot: 0,
+            interval_factor: 1,
             snapshotting: false,
             is_snapshot_requested: false,
             compaction: Compaction::ByPolicy,
@@ -123,6 +129,14 @@ impl ApplyQueue {
     /// Replaces the options with an equal value that other groups share.
     pub(crate) fn share_config(&mut self, config: Arc<NodeConfig>) {
         self.config = config;
+    }
+
+    /// Extends the snapshot interval for a snapshot of `bytes` bytes, so that snapshots write about as much as the log at any state size.
+    pub(crate) fn set_snapshot_bytes(&mut self, bytes: u64) {
+        let NodeConfig { snapshot_every_bytes, snapshot_interval_grows, .. } = *self.config;
+        if snapshot_interval_grows {
+            self.interval_factor = (bytes / snapshot_every_bytes.max(SMALL_SNAPSHOT_BYTES)).max(1);
+        }
     }
 
     pub(crate) const fn set_bytes_max(&mut self, bytes_max: usize) {
@@ -225,7 +239,8 @@ impl ApplyQueue {
 
     /// Returns whether the options, a request, a new member or a compaction require a snapshot, and no snapshot is in progress.
     pub(crate) fn is_snapshot_due(&self) -> bool {
-        let NodeConfig { snapshot_every_bytes, snapshot_every_entries, .. } = *self.config;
+        let snapshot_every_bytes = self.config.snapshot_every_bytes.saturating_mul(self.interval_factor);
+        let snapshot_every_entries = self.config.snapshot_every_entries.saturating_mul(self.interval_factor);
         let by_entries = snapshot_every_entries > 0 && self.entries_since_snapshot >= snapshot_every_entries;
         let is_scheduled =
             snapshot_every_bytes > 0 && (self.bytes_since_snapshot >= snapshot_every_bytes || by_entries);

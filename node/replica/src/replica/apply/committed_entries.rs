@@ -1,5 +1,7 @@
 //! The methods of [`Replica`] that dispatch committed entries to the state machine, and compact the log after a snapshot.
 
+use std::ops::Range;
+
 use consensus_api::{
     Engine, Entry, EntryKind, Error, Event, Index, LogTime, Membership, SnapshotMark, StorageError, Time,
 };
@@ -9,6 +11,17 @@ use crate::replica::apply::Apply;
 use crate::replica::apply::retention::NO_INDEX;
 use crate::replica::{ApplyWork, Load, LoadPurpose, Replica};
 use crate::status::SNAPSHOT_FAILED;
+
+/// The place of the applied entries from a given index on.
+#[derive(Debug)]
+pub enum AppliedEntries {
+    /// The log is compacted up to this index, which is at least the given index.
+    Compacted(Index),
+    /// The first entries, from the cache. Empty if the given index is not applied yet.
+    Cached(Vec<Entry>),
+    /// The entries have to be read from the log.
+    InLog(Range<Index>),
+}
 
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Dispatches committed entries to the state machine, within the byte budgets. An entry must be durable on this node, unless
@@ -58,6 +71,38 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if is_due && self.apply.queue.next() <= durable.next() && self.apply.queue.begin_snapshot_if_due() {
             self.out.apply.push(ApplyWork::Snapshot);
         }
+    }
+
+    /// Returns the applied entries from `first` on, for a change stream. Cached entries are returned up to about `bytes_max` bytes.
+    #[doc(hidden)]
+    pub fn applied_entries(&self, first: Index, bytes_max: usize) -> AppliedEntries {
+        if first <= self.log.compacted {
+            return AppliedEntries::Compacted(self.log.compacted);
+        }
+        let (last, mut bytes) = (self.apply.queue.applied().min(self.log.commit), 0);
+        let cached = (first.0..=last.0).map_while(|index| self.log.cache.get(Index(index)));
+        let fits = |entry: &&Entry| {
+            let has_space = bytes < bytes_max;
+            bytes += entry.record_len();
+            has_space
+        };
+        let cached: Vec<Entry> = cached.take_while(fits).cloned().collect();
+        let durable = last.min(self.log.durable_commit());
+        if cached.is_empty() && first <= durable {
+            return AppliedEntries::InLog(first..durable.next());
+        }
+        AppliedEntries::Cached(cached)
+    }
+
+    /// Returns the last compacted index.
+    #[doc(hidden)]
+    pub const fn compacted_index(&self) -> Index {
+        self.log.compacted
+    }
+
+    /// Reports the size in bytes of the newest snapshot, which [`NodeConfig::snapshot_interval_grows`](crate::NodeConfig) depends on.
+    pub fn set_snapshot_bytes(&mut self, bytes: u64) {
+        self.apply.queue.set_snapshot_bytes(bytes);
     }
 
     /// Reports the result of an [`Action::Load`](crate::Action::Load).

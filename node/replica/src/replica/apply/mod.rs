@@ -1,7 +1,7 @@
 //! [`Apply`]: dispatches committed entries to the state machine, schedules snapshots, and decides how much log is retained.
 
 pub(crate) mod apply_queue;
-mod committed_entries;
+pub(crate) mod committed_entries;
 pub(crate) mod log_offsets;
 pub(crate) mod retention;
 pub(crate) mod snapshots;

@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
-    Engine, Error, Event, Generation, NodeId, PayloadSchema, PeerConnection, ProposalId, Time,
+    Engine, Error, Event, Generation, Index, Membership, NodeId, PayloadSchema, PeerConnection, ProposalId,
+    Time,
 };
 
 use crate::cluster_version::ClusterVersion;
 use crate::config::NodeConfig;
 use crate::message::admin_request::{ADDRESSES, ADMIN, AdminOutcome, AdminRequest, FORCED};
+use crate::message::peer_message::PeerMessage;
 use crate::origin::Origin;
 use crate::replica::Replica;
 use crate::replica::members::admin_requests::AdminRequests;
@@ -173,6 +175,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 };
                 match verdict {
                     Verdict::Confirmed => {
+                        self.await_applied_reports(&next);
                         return self.step(Event::ChangeMembership { proposal: id, membership: next });
                     }
                     Verdict::Pending => {
@@ -191,6 +194,35 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             Err(reason) => AdminOutcome::Refused(reason),
         };
         self.members.end_request(id, outcome, effective, &mut self.cx);
+    }
+
+    /// Makes the engine wait for the state machines of the new voters in `next`. Only the members of a cluster with an ID send reports.
+    fn await_applied_reports(&mut self, next: &Membership) {
+        for &voter in next.voters() {
+            if self.cx.origin.get().is_some() && !self.engine.membership().is_voter(voter) {
+                self.learner_applied(voter, Index::ZERO);
+            }
+        }
+    }
+
+    /// Passes the applied index of a learner to the leader's engine.
+    pub(crate) fn learner_applied(&mut self, learner: NodeId, applied: Index) {
+        if self.cx.leads() && !mutated("node/promoted-before-applied") {
+            self.engine.record_applied(learner, applied);
+        }
+    }
+
+    /// Sends the applied index to `peer`, if this node is a learner and `peer` is its leader. Each report follows a message of the leader,
+    /// so a lost report needs no timer, and a quiescent group sends no reports.
+    #[cold]
+    pub(crate) fn report_applied(&mut self, peer: NodeId) {
+        if self.cx.engine_status.leader != Some(peer) {
+            return;
+        }
+        self.report_applied_at = self.cx.now + self.cx.config.heartbeat / 2;
+        if !self.engine.membership().is_voter(self.cx.identity.node) && self.cx.origin.get().is_some() {
+            self.cx.send(peer, PeerMessage::Applied(self.apply.queue.applied()));
+        }
     }
 
     /// Starts a leadership transfer if this node is the leader. Call it before a graceful stop. [`is_quiet`](Self::is_quiet) returns

@@ -36,6 +36,8 @@ pub(crate) struct Proposals<P> {
     oldest: Generation,
     /// A lower bound on all deadlines.
     next_expiry: Time,
+    /// Whether a backlog of the state machine is the reason why commands time out.
+    pub(crate) is_apply_behind: bool,
     /// Proposals that have failed without a response from the state machine.
     pub(crate) failed: Vec<(P, Error)>,
 }
@@ -43,6 +45,10 @@ pub(crate) struct Proposals<P> {
 /// The kind of a proposal that no client waits for, in order of priority.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum InternalProposal {
+    /// The command of a timer.
+    Timer,
+    /// An announcement of this node's labels.
+    Labels,
     /// An agreement on a cluster version.
     Agreement,
     /// A time tick, which advances log time.
@@ -63,6 +69,9 @@ struct PendingBatch<P> {
 
 /// Reason for an unknown outcome: the request timed out.
 pub(crate) const TIMED_OUT: &str = "no response arrived before the request's deadline";
+/// Reason for an unknown outcome: the request timed out while it waited for the state machine.
+pub const APPLY_BEHIND: &str =
+    "the state machine applies slowly, and did not respond before the request's deadline";
 /// Reason for an unknown outcome: the leader changed.
 pub(crate) const LEADER_LOST: &str =
     "the leader that received the proposal is gone, and its successor may or may not commit it";
@@ -86,6 +95,7 @@ impl<P> Proposals<P> {
             in_flight: WaitingList::new(),
             oldest: Generation::ZERO,
             next_expiry: Time::MAX,
+            is_apply_behind: false,
             failed: Vec::new(),
         }
     }
@@ -100,6 +110,16 @@ impl<P> Proposals<P> {
     /// Queues an internal proposal, which no client waits for.
     pub(crate) fn push_internal(&mut self, now: Time, kind: InternalProposal, body: Bytes) {
         self.internal.insert(kind, (now + self.deadline, body));
+    }
+
+    /// Drops an internal proposal that is still queued.
+    pub(crate) fn cancel_internal(&mut self, kind: InternalProposal) {
+        self.internal.remove(&kind);
+    }
+
+    /// Returns whether an internal proposal of this kind is queued.
+    pub(crate) fn has_internal(&self, kind: InternalProposal) -> bool {
+        self.internal.contains_key(&kind)
     }
 
     /// Frees the unused capacity of the queue.
@@ -165,9 +185,12 @@ impl<P> Proposals<P> {
         Some(entry)
     }
 
-    /// Takes the next batch of client commands. An internal proposal is taken only if no client command is queued.
+    /// Takes the next batch of client commands. A timer precedes them. Another internal proposal is taken only if no client command is
+    /// queued.
     fn next_batch(&mut self) -> Option<PendingBatch<P>> {
-        let batch = self.queue.next(self.entry_bytes_max).or_else(|| self.next_internal())?;
+        let has_timer = self.has_internal(InternalProposal::Timer);
+        let commands = if has_timer { None } else { self.queue.next(self.entry_bytes_max) };
+        let batch = commands.or_else(|| self.next_internal())?;
         self.order += 1;
         Some(PendingBatch { order: self.order, generation: Generation::ZERO, batch })
     }
@@ -175,8 +198,8 @@ impl<P> Proposals<P> {
     fn next_internal(&mut self) -> Option<ProposalBatch<P>> {
         let (batch, (deadline, body)) = self.internal.pop_first()?;
         let (kind, count) = match batch {
-            InternalProposal::Agreement | InternalProposal::TimeTick => (EntryKind::Sessions, 1),
             InternalProposal::Digest => (EntryKind::Digest, 0),
+            _ => (EntryKind::Sessions, 1),
         };
         Some(ProposalBatch::new(kind, count, body, Vec::new(), deadline))
     }
@@ -280,11 +303,12 @@ impl<P> Proposals<P> {
     /// Fails all commands whose deadline has passed. Commands in flight have an unknown outcome.
     #[cold]
     pub(crate) fn expire(&mut self, now: Time) {
+        let reason = if self.is_apply_behind { APPLY_BEHIND } else { TIMED_OUT };
         for pending in self.in_flight.values_mut() {
-            let unknown = |ticket| (ticket, Error::OutcomeUnknown { reason: TIMED_OUT });
+            let unknown = |ticket| (ticket, Error::OutcomeUnknown { reason });
             self.failed.extend(pending.batch.take_expired(now).map(unknown));
         }
-        self.end_unknown(|pending| pending.batch.deadline <= now, TIMED_OUT);
+        self.end_unknown(|pending| pending.batch.deadline <= now, reason);
         self.expire_unproposed(now);
         let batches =
             self.in_flight.values().chain(self.retries.values()).map(|pending| pending.batch.deadline);
@@ -295,8 +319,13 @@ impl<P> Proposals<P> {
     /// Fails the commands whose deadline has passed and that are not in flight. They certainly did not take effect.
     #[cold]
     pub(crate) fn expire_unproposed(&mut self, now: Time) {
-        let no_leader = Error::NoLeader { waited: self.deadline, removed: None };
-        let mut end = |ticket| self.failed.push((ticket, no_leader.clone()));
+        let waited = self.deadline;
+        let error = if self.is_apply_behind {
+            Error::Lagging { waited }
+        } else {
+            Error::NoLeader { waited, removed: None }
+        };
+        let mut end = |ticket| self.failed.push((ticket, error.clone()));
         self.retries.values_mut().for_each(|pending| pending.batch.take_expired(now).for_each(&mut end));
         let late = self.retries.take_where(|pending| pending.batch.deadline <= now);
         late.into_iter().for_each(|(_, pending)| pending.batch.tickets.into_iter().for_each(&mut end));

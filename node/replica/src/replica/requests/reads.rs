@@ -44,6 +44,8 @@ struct QueuedRead<R> {
     ticket: R,
     asked: Time,
     deadline: Time,
+    /// Whether the leader has confirmed the read index.
+    is_confirmed: bool,
 }
 
 /// A read-index request in flight.
@@ -93,7 +95,7 @@ impl<R> Reads<R> {
             }
             _ => self.deadline,
         };
-        let queued = QueuedRead { ticket, asked: now, deadline: now + wait };
+        let queued = QueuedRead { ticket, asked: now, deadline: now + wait, is_confirmed: false };
         self.next_expiry = self.next_expiry.min(queued.deadline);
         match level {
             ReadLevel::Linearizable | ReadLevel::Stale { .. } => self.queue.push(queued),
@@ -188,7 +190,8 @@ impl<R> Reads<R> {
             self.freshness.record_round(index, asked);
         }
         if !reads.is_empty() {
-            self.by_read_index.entry(index).or_default().extend(reads);
+            let confirmed = reads.into_iter().map(|read| QueuedRead { is_confirmed: true, ..read });
+            self.by_read_index.entry(index).or_default().extend(confirmed);
         }
     }
 
@@ -232,26 +235,34 @@ impl<R> Reads<R> {
         retry.chain(backoff_end).min().unwrap_or(Time::MAX).min(self.next_expiry)
     }
 
-    /// Fails the reads whose deadline has passed.
-    pub(crate) fn expire(&mut self, now: Time) {
+    /// Fails the reads whose deadline has passed. `commit` is this node's commit index.
+    pub(crate) fn expire(&mut self, now: Time, commit: Index) {
         if now < self.next_expiry {
             return;
         }
         let mut next = Time::MAX;
-        let mut fail_expired = |reads: &mut Vec<QueuedRead<R>>| {
+        let mut fail_expired = |reads: &mut Vec<QueuedRead<R>>, is_committed: bool| {
             let late = reads.extract_if(.., |read| read.deadline <= now);
             self.failed.extend(late.map(|read| {
                 let waited = now.since(read.asked);
-                (read.ticket, Error::NoLeader { waited, removed: None })
+                let is_lagging = is_committed || read.is_confirmed;
+                (
+                    read.ticket,
+                    if is_lagging {
+                        Error::Lagging { waited }
+                    } else {
+                        Error::NoLeader { waited, removed: None }
+                    },
+                )
             }));
             next = reads.iter().map(|read| read.deadline).min().map_or(next, |first| next.min(first));
         };
-        fail_expired(&mut self.queue);
-        fail_expired(&mut self.leased);
-        self.by_read_index.values_mut().for_each(&mut fail_expired);
+        fail_expired(&mut self.queue, false);
+        fail_expired(&mut self.leased, false);
+        self.by_read_index.iter_mut().for_each(|(index, reads)| fail_expired(reads, *index <= commit));
         for round in self.rounds.values_mut() {
             if let Round::Local { reads, .. } = round {
-                fail_expired(reads);
+                fail_expired(reads, false);
             }
         }
         self.by_read_index.retain(|_, reads| !reads.is_empty());
@@ -319,7 +330,7 @@ mod tests {
         assert_eq!(reads.begin(Time::ZERO, FIRST), None, "a response may arrive");
         reads.retry_stale_rounds(Time::ZERO, SECOND);
         assert!(reads.begin(Time::ZERO, SECOND).is_some_and(|(round, _)| round != lost));
-        reads.expire(Time::ZERO + Duration::from_secs(5));
+        reads.expire(Time::ZERO + Duration::from_secs(5), Index::ZERO);
         let waited = Duration::from_secs(5);
         assert_eq!(reads.failed, [("a", Error::NoLeader { waited, removed: None })]);
     }

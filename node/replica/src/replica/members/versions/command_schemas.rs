@@ -230,6 +230,15 @@ impl CommandSchemas {
             None => commands.next().is_some(),
         }
     }
+
+    /// Returns whether all members are known to decode `command`.
+    pub(crate) fn is_known_to_all(&self, command: &[u8], members: &Membership, cx: &Context) -> bool {
+        self.mixed_since.is_none_or(|since| {
+            let has_waited = cx.now >= since + cx.config.election_timeout_max;
+            self.verdict(cx.identity.node, members.voters(), has_waited) == Verdict::Accepted
+                && self.behind(members).into_iter().all(|(_, schema)| schema.knows(command))
+        })
+    }
 }
 
 fn format_nodes(nodes: &[NodeId]) -> String {

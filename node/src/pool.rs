@@ -1,4 +1,4 @@
-//! [`Pool`]: a thread pool that the groups of a host share.
+//! [`Pool`]: a thread pool for blocking work. The groups of a host share their pools.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use replica::caught;
 use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 use tracing::Span;
 
 use crate::lock::lock;
@@ -16,6 +17,9 @@ const IDLE_MAX: Duration = Duration::from_secs(10);
 /// Maximum number of extra threads that are added while all other threads are blocked.
 const EXTRA_THREADS_MAX: usize = 256;
 
+/// Maximum number of threads for the reads and the file I/O of a node or a host.
+pub(crate) const BLOCKING_THREADS: usize = 32;
+
 type Job = Box<dyn FnOnce() + Send>;
 
 /// The thread pools of a host.
@@ -24,6 +28,8 @@ pub(crate) struct Pools {
     pub(crate) machines: Arc<Pool>,
     /// Writes snapshots, which may take minutes.
     pub(crate) snapshots: Arc<Pool>,
+    /// Runs the reads that do not delay the state machine, and copies states on disk.
+    pub(crate) blocking: Arc<Pool>,
 }
 
 /// A FIFO thread pool that starts threads on demand.
@@ -68,6 +74,17 @@ impl Pool {
         if is_awaited {
             self.job_queued.notify_one();
         }
+    }
+
+    /// Runs a job, and returns its result or the message of its panic.
+    pub(crate) async fn call<T: Send + 'static>(
+        self: &Arc<Self>,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, String> {
+        let (sender, receiver) = oneshot::channel();
+        // The caller may have stopped waiting.
+        self.run(move || drop(sender.send(caught(job))));
+        receiver.await.unwrap_or_else(|error| Err(error.to_string()))
     }
 
     /// Adds a thread if no queued job has started since the last call, so that a blocked state machine does not stall the others. Call it

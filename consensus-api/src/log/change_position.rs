@@ -1,0 +1,90 @@
+//! [`ChangePosition`]: the position of a command in the log.
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use crate::{ApplyContext, Index};
+
+/// The position of a command in the log, at which a change stream can start. It is the same on all members.
+///
+/// The text form is `index.offset`, such as `17.2`.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+pub struct ChangePosition {
+    /// The index of the entry.
+    pub index: Index,
+    /// The position of the command within the entry, from 0.
+    pub offset: u32,
+}
+
+impl ChangePosition {
+    /// The position of the first command in the log of a cluster that began with an empty state.
+    pub const START: Self = Self::after_entry(Index::ZERO);
+
+    /// Returns the first position after the entry `index`.
+    pub const fn after_entry(index: Index) -> Self {
+        Self { index: index.next(), offset: 0 }
+    }
+
+    /// Returns the first position after this position.
+    #[must_use]
+    pub const fn next(self) -> Self {
+        match self.offset.checked_add(1) {
+            Some(offset) => Self { index: self.index, offset },
+            None => Self::after_entry(self.index),
+        }
+    }
+}
+
+impl From<ApplyContext> for ChangePosition {
+    fn from(at: ApplyContext) -> Self {
+        Self { index: at.index, offset: at.offset }
+    }
+}
+
+impl fmt::Display for ChangePosition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", self.index, self.offset)
+    }
+}
+
+/// The error for text that is not a [`ChangePosition`].
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+#[error("invalid position {0:?}: use an index and an offset, such as 17.2")]
+pub struct ParsePositionError(String);
+
+impl FromStr for ChangePosition {
+    type Err = ParsePositionError;
+
+    fn from_str(text: &str) -> Result<Self, ParsePositionError> {
+        let parse = |(index, offset): (&str, &str)| {
+            Some(Self { index: Index(index.parse().ok()?), offset: offset.parse().ok()? })
+        };
+        text.trim().split_once('.').and_then(parse).ok_or_else(|| ParsePositionError(text.to_owned()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn position_as_text_parses_to_same_position(index: u64, offset: u32) {
+            let position = ChangePosition { index: Index(index), offset };
+            prop_assert_eq!(format!("{position}\n").parse(), Ok(position));
+            prop_assert!(position.next() > position || index == u64::MAX);
+        }
+    }
+
+    #[test]
+    fn position_invalid_text_fails() {
+        for text in ["", "17", "17.", ".2", "-1.0", "1.2.3", "1.4294967296"] {
+            assert!(text.parse::<ChangePosition>().is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! The applier's part in timers and in passing the members to the state machine. [`control_entry`](crate::control_entry) has the formats.
+
+use std::collections::BTreeMap;
+
+use bytes::{Buf, BufMut, Bytes, TryGetError};
+use consensus_api::database::Execute;
+use consensus_api::mutation::mutated;
+use consensus_api::{ApplyContext, Failure, Index, LogTime, Member, NodeId, Payload, StateMachine};
+
+use crate::applier::{Applier, catch_panic, decode_command};
+use crate::control_entry::{Announcement, Labels, PendingTimer, get_labels, put_labels};
+
+/// The replicated state of timers and labels.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub(crate) struct ControlState {
+    /// The index of the last entry whose timer command was applied.
+    last_fired: Index,
+    /// The labels of the members that have announced themselves.
+    pub(crate) labels: BTreeMap<NodeId, Labels>,
+}
+
+impl ControlState {
+    /// Appends the encoding: `u64` index, `u32` count, and for each member a `u64` ID and its labels.
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        out.put_u64_le(self.last_fired.0);
+        out.put_u32_le(self.labels.len() as u32);
+        for (member, labels) in &self.labels {
+            out.put_u64_le(member.0);
+            put_labels(labels, out);
+        }
+    }
+
+    pub(crate) fn decode(from: &mut Bytes) -> Result<Self, TryGetError> {
+        let last_fired = Index(from.try_get_u64_le()?);
+        let labels =
+            (0..from.try_get_u32_le()?).map(|_| Ok((NodeId(from.try_get_u64_le()?), get_labels(from)?)));
+        Ok(Self { last_fired, labels: labels.collect::<Result<_, _>>()? })
+    }
+}
+
+impl<S: StateMachine> Applier<S> {
+    /// Returns the members with their labels as of the last applied entry, sorted by ID.
+    pub fn members(&self) -> Vec<Member> {
+        let member = |id| Member {
+            id,
+            is_voter: self.membership.is_voter(id),
+            address: self.membership.address(id).map(str::to_owned),
+            labels: self.control.labels.get(&id).cloned().unwrap_or_default(),
+        };
+        let mut members: Vec<Member> = self.membership.members().map(member).collect();
+        members.sort_unstable_by_key(|member| member.id);
+        members
+    }
+
+    /// Returns the state machine's earliest timer, unless a member is too old for it.
+    #[doc(hidden)]
+    pub fn next_timer(&self) -> Result<Option<PendingTimer>, Failure> {
+        if !self.version_with_origin().has_cluster_ids() || self.is_ahead() {
+            return Ok(None);
+        }
+        catch_panic(|| {
+            let timer = match &self.disk {
+                Some(disk) => disk.database.next_timer()?,
+                None => self.machine.next_timer(),
+            };
+            let Some((due, command)) = timer.filter(|(_, command)| self.is_agreed(command)) else {
+                return Ok(None);
+            };
+            let command = command.into_bytes();
+            let command =
+                command.map_err(|error| Failure(format!("the command of a timer is invalid: {error}")))?;
+            Ok(Some(PendingTimer { due, command, last_fired: self.control.last_fired }))
+        })
+    }
+
+    /// Returns the announcement that `node` has to propose, if the log lacks its `labels` or the state machine lacks the members.
+    #[doc(hidden)]
+    pub fn announcement(&self, node: NodeId, labels: &Labels) -> Result<Option<Announcement>, Failure> {
+        if !self.version_with_origin().has_cluster_ids() || !self.membership.contains(node) {
+            return Ok(None);
+        }
+        let is_needed = match self.control.labels.get(&node) {
+            Some(announced) => announced != labels,
+            None => !labels.is_empty() || catch_panic(|| Ok(S::members_changed(&self.members()).is_some()))?,
+        };
+        Ok(is_needed.then(|| Announcement { membership: self.membership.clone(), labels: labels.clone() }))
+    }
+
+    /// Returns whether the result of [`announcement`](Self::announcement) may have changed since the last call.
+    #[doc(hidden)]
+    pub const fn take_members_changed(&mut self) -> bool {
+        std::mem::replace(&mut self.have_members_changed, false)
+    }
+
+    fn is_agreed(&self, command: &S::Command) -> bool {
+        S::version_needed(command) <= self.version.machine
+    }
+
+    /// Applies the command of a timer that was due at `due` in the state after entry `seen`. Returns whether the command was applied.
+    ///
+    /// Retries and successive leaders may propose the same timer. The first of these entries changes the state after `seen`, so the others
+    /// are skipped.
+    pub(super) fn fire_timer(
+        &mut self,
+        at: ApplyContext,
+        seen: Index,
+        due: LogTime,
+        command: Bytes,
+        execute: &mut Option<Execute<'_, S>>,
+    ) -> Result<bool, Failure> {
+        let is_stale = seen < self.control.last_fired && !mutated("node/timer-fires-again");
+        if is_stale || at.time < due || !self.version.has_cluster_ids() {
+            return Ok(false);
+        }
+        self.control.last_fired = at.index;
+        if !self.is_persisted(at.index) {
+            self.execute(at, catch_panic(|| decode_command(command))?, execute)?;
+        }
+        Ok(true)
+    }
+
+    /// Applies the announcement of `member`.
+    pub(super) fn apply_announcement(
+        &mut self,
+        at: ApplyContext,
+        member: NodeId,
+        announcement: Announcement,
+        execute: &mut Option<Execute<'_, S>>,
+    ) -> Result<(), Failure> {
+        if self.membership.members().next().is_none() {
+            self.membership = announcement.membership;
+        }
+        if !self.membership.contains(member) || self.control.labels.get(&member) == Some(&announcement.labels)
+        {
+            return Ok(());
+        }
+        self.control.labels.insert(member, announcement.labels);
+        self.pass_members(at, execute)
+    }
+
+    /// Drops the labels of removed members, and applies the command that passes the members to the state machine, if it has such a command.
+    pub(super) fn pass_members(
+        &mut self,
+        at: ApplyContext,
+        execute: &mut Option<Execute<'_, S>>,
+    ) -> Result<(), Failure> {
+        self.control.labels.retain(|member, _| self.membership.contains(*member));
+        self.have_members_changed = true;
+        let command =
+            catch_panic(|| Ok(S::members_changed(&self.members()).filter(|it| self.is_agreed(it))))?;
+        match command.filter(|_| !self.is_persisted(at.index)) {
+            Some(command) => self.execute(at, command, execute).map(drop),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,290 @@
+//! The applier's part in a state on disk: transactions of many entries, and the records that are committed with them.
+//!
+//! The records hold everything that the applier adds to the state machine. So after a crash the database alone says where to continue.
+//!
+//! ```text
+//!  key 1    progress: u8 format, u64 index, generation, u64 log time, version, optional cluster ID, u32 number of journal records,
+//!           u32 length and membership, timers and labels
+//!  key 2    base: the session table as in a snapshot, then the skipped commands
+//!  key 3..  journal: for each later transaction with session requests, u32 length and the changes, then the skipped commands
+//! ```
+//!
+//! Once the journal is larger than the base, a transaction writes a new base and empties the journal records.
+
+use std::fmt;
+use std::io::Read;
+use std::sync::Arc;
+
+use bytes::{Buf, BufMut, Bytes};
+use consensus_api::database::{Database, Execute, FIRST_RECORD_KEY, Records};
+use consensus_api::mutation::mutated;
+use consensus_api::{
+    ClusterId, Entry, Failure, Generation, Index, LogTime, Membership, SnapshotMark, StateMachine,
+};
+
+use crate::applier::control::ControlState;
+use crate::applier::sessions::{Limits, Sessions};
+use crate::applier::{Applier, catch_panic};
+use crate::cluster_version::ClusterVersion;
+use crate::control_entry::{get_bytes, put_bytes};
+use crate::origin::{get_array, get_option, put_option};
+use crate::reply::Reply;
+use crate::snapshot_header::SnapshotHeader;
+
+const PROGRESS_KEY: u32 = FIRST_RECORD_KEY;
+const BASE_KEY: u32 = PROGRESS_KEY + 1;
+const JOURNAL_KEY: u32 = BASE_KEY + 1;
+/// The format of the records.
+const FORMAT: u8 = 1;
+/// Size in bytes up to which the journal grows even if the base is smaller.
+const JOURNAL_BYTES_MIN: usize = 64 << 10;
+
+/// The database of a state on disk, and the size of its records.
+pub(crate) struct DiskState<S> {
+    pub(crate) database: Arc<dyn Database<S>>,
+    /// The size of the base record in bytes. `None` if the next transaction must write a base.
+    base_bytes: Option<usize>,
+    journal_records: u32,
+    journal_bytes: usize,
+}
+
+impl<S> fmt::Debug for DiskState<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DiskState").field("journal_records", &self.journal_records).finish_non_exhaustive()
+    }
+}
+
+/// The responses to the commands of an entry.
+type Replies<S> = Vec<Reply<<S as StateMachine>::Response>>;
+
+#[doc(hidden)]
+impl<S: StateMachine> Applier<S> {
+    /// Returns an applier like [`new`](Self::new). For a state on disk, the applier continues after the last entry in the database.
+    pub fn open(machine: S, members: Membership) -> Result<Self, Failure> {
+        let database = machine.database();
+        let mut applier = Self::new(machine, members);
+        if let Some(database) = database {
+            let mut disk = DiskState { database, base_bytes: None, journal_records: 0, journal_bytes: 0 };
+            catch_panic(|| applier.load_records(&mut disk))?;
+            applier.sessions.start_journal();
+            applier.disk = Some(Box::new(disk));
+        }
+        Ok(applier)
+    }
+
+    /// Returns the database of a state on disk.
+    pub fn database(&self) -> Option<&Arc<dyn Database<S>>> {
+        self.disk.as_ref().map(|disk| &disk.database)
+    }
+
+    /// Returns the last index that the state machine holds on its own disk, if it persists its state.
+    pub fn persisted_index(&self) -> Option<Index> {
+        self.persisted.or_else(|| self.disk.as_ref().map(|_| self.applied))
+    }
+
+    /// Fails if the database holds the initial state of another log than the log whose newest snapshot has the index `snapshot`.
+    pub fn check_database(&self, snapshot: Index) -> Result<(), Failure> {
+        if self.disk.is_some() && self.generation == Generation::ZERO && self.applied > snapshot {
+            let cause = "the database was restored or recovered for a new cluster; start it with the log of that cluster";
+            return Err(Failure(cause.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Makes a state on disk durable up to the applied index.
+    pub fn flush(&self) -> Result<(), Failure> {
+        let database = self.database().filter(|_| !mutated("node/checkpoint-without-flush"));
+        database.map_or(Ok(()), |database| catch_panic(|| database.flush(self.applied)))
+    }
+
+    /// Applies the next entries, and returns the responses for each entry. A state on disk commits them in 1 transaction, and in a further
+    /// transaction from each change of the agreed version on.
+    pub fn apply_all(&mut self, entries: &[Entry]) -> Result<Vec<Replies<S>>, Failure> {
+        let mut replies = Vec::with_capacity(entries.len());
+        for entries in entries.chunk_by(|_, next| ClusterVersion::agreed_in(next).is_none()) {
+            let agreed = entries.first().and_then(ClusterVersion::agreed_in).unwrap_or_default();
+            self.in_transaction(self.version.highest(agreed), |applier, execute| {
+                entries.iter().try_for_each(|entry| {
+                    let mut of_entry = Vec::new();
+                    applier.apply_entry(entry, execute, |reply| of_entry.push(reply))?;
+                    replies.push(of_entry);
+                    Ok(())
+                })
+            })?;
+        }
+        Ok(replies)
+    }
+
+    /// Runs `work` in a transaction of the database, and commits the records with it. Without a database, only runs `work`.
+    pub(super) fn in_transaction(
+        &mut self,
+        version: ClusterVersion,
+        work: impl FnOnce(&mut Self, &mut Option<Execute<'_, S>>) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let Some(database) = self.database().cloned() else { return work(self, &mut None) };
+        let (mut work, mut result, first) = (Some(work), None, self.applied.next());
+        let committed = catch_panic(|| {
+            database.commit(version.machine, &mut |execute| {
+                let work = work.take().ok_or_else(|| Failure("a batch was applied twice".to_owned()))?;
+                result.insert(work(self, &mut Some(execute))).clone()?;
+                self.records(first)
+            })
+        });
+        match (result, committed) {
+            // The state machine may have ignored the error.
+            (Some(Err(failure)), _) => Err(failure),
+            (_, Err(Failure(cause))) => {
+                Err(Failure(format!("the database cannot commit the entries from {first} on: {cause}")))
+            }
+            (None, Ok(())) => {
+                Err(Failure("`DiskStateMachine::apply` returned without applying its batch".to_owned()))
+            }
+            (Some(Ok(())), Ok(())) => Ok(()),
+        }
+    }
+
+    /// Returns the records that have changed since entry `first`.
+    fn records(&mut self, first: Index) -> Result<Records, Failure> {
+        let (mut records, changes) = (Records::new(), self.sessions.take_journal());
+        let Some(disk) = self.disk.as_deref_mut() else { return Ok(records) };
+        let skipped = self.skipped.within(first..=self.applied);
+        let has_changes = !changes.is_empty() || !skipped.is_empty();
+        if disk.base_bytes.is_none_or(|base| disk.journal_bytes + changes.len() > base.max(JOURNAL_BYTES_MIN))
+        {
+            let mut base = Vec::new();
+            self.sessions.snapshot().write_to(self.time, &mut base)?;
+            self.skipped.encode(&mut base);
+            (disk.base_bytes, disk.journal_bytes) = (Some(base.len()), 0);
+            records.push((BASE_KEY, base));
+            records.extend(
+                (0..std::mem::take(&mut disk.journal_records)).map(|at| (JOURNAL_KEY + at, Vec::new())),
+            );
+        } else if has_changes && !mutated("node/sessions-not-journaled") {
+            let mut record = Vec::new();
+            put_bytes(&changes, &mut record);
+            skipped.encode(&mut record);
+            disk.journal_bytes += record.len();
+            records.push((JOURNAL_KEY + disk.journal_records, record));
+            disk.journal_records += 1;
+        }
+        let journal_records = disk.journal_records;
+        self.machine_cluster = self.cluster_id();
+        records.push((PROGRESS_KEY, self.encode_progress(journal_records)));
+        Ok(records)
+    }
+
+    fn encode_progress(&self, journal_records: u32) -> Vec<u8> {
+        let mut out = vec![FORMAT];
+        out.put_u64_le(self.applied.0);
+        self.generation.encode(&mut out);
+        out.put_u64_le(self.time.0);
+        self.version.encode(&mut out);
+        put_option(self.machine_cluster.as_ref(), &mut out, |id, out| out.put_slice(&id.0));
+        out.put_u32_le(journal_records);
+        put_bytes(&self.membership.encode(), &mut out);
+        self.control.encode(&mut out);
+        out
+    }
+
+    /// Restores the applier from the records, if the database has any.
+    fn load_records(&mut self, disk: &mut DiskState<S>) -> Result<(), Failure> {
+        let Some(progress) = disk.database.record(PROGRESS_KEY)? else { return Ok(()) };
+        if progress.first().is_some_and(|format| *format > FORMAT) {
+            return Err(Failure("the database was written by a newer version; use that version".to_owned()));
+        }
+        let damaged =
+            |key| Failure(format!("record {key} of the database is missing or damaged; {REPLACE_NODE}"));
+        let record = |key| disk.database.record(key)?.map(Bytes::from).ok_or_else(|| damaged(key));
+        disk.journal_records =
+            self.decode_progress(&mut progress.into()).ok_or_else(|| damaged(PROGRESS_KEY))?;
+        self.supported_version.check(self.version, "the database")?;
+        let mut base = record(BASE_KEY)?;
+        disk.base_bytes = Some(base.len());
+        self.sessions =
+            Sessions::restore(&Limits::CURRENT, &mut (&mut base).reader()).map_err(|_| damaged(BASE_KEY))?;
+        self.skipped.extend_from(&mut base).map_err(|_| damaged(BASE_KEY))?;
+        for key in JOURNAL_KEY..JOURNAL_KEY.saturating_add(disk.journal_records) {
+            let mut journal = record(key)?;
+            disk.journal_bytes += journal.len();
+            let changes = get_bytes(&mut journal).ok();
+            changes.and_then(|changes| self.sessions.replay(changes)).ok_or_else(|| damaged(key))?;
+            self.skipped.extend_from(&mut journal).map_err(|_| damaged(key))?;
+        }
+        Ok(())
+    }
+
+    /// Restores the fields of the progress record, and returns the number of journal records.
+    fn decode_progress(&mut self, from: &mut Bytes) -> Option<u32> {
+        from.try_get_u8().ok().filter(|format| *format == FORMAT)?;
+        self.applied = Index(from.try_get_u64_le().ok()?);
+        self.generation = Generation::decode(from).ok()?;
+        self.time = LogTime(from.try_get_u64_le().ok()?);
+        self.version = ClusterVersion::decode(from).ok()?;
+        self.machine_cluster = get_option(from, get_array).ok()?.map(ClusterId);
+        let journal_records = from.try_get_u32_le().ok()?;
+        self.membership = Membership::decode(&get_bytes(from).ok()?).ok()?;
+        self.control = ControlState::decode(from).ok()?;
+        Some(journal_records)
+    }
+
+    /// Restores a snapshot into a state on disk. The database is replaced only if it lacks the snapshot's state. `from` follows the sessions.
+    pub(super) fn restore_database(
+        &mut self,
+        mark: SnapshotMark,
+        header: &SnapshotHeader,
+        sessions: Sessions,
+        from: &mut dyn Read,
+    ) -> Result<(), Failure> {
+        let Some(database) = self.database().cloned() else { return Ok(()) };
+        self.check_database_cluster()?;
+        let begins_cluster = mark.generation == Generation::ZERO;
+        if self.applied > mark.index || self.applied == mark.index && !begins_cluster {
+            // The log is about to be compacted up to the snapshot.
+            return self.flush();
+        }
+        let (initial, cluster) = (header.origin.and_then(|it| it.initial), header.origin.map(|it| it.id));
+        let is_initial =
+            initial.is_some_and(|it| it.index == mark.index && Some(it.content) == database.initial_digest());
+        let holds_state = if self.applied == Index::ZERO {
+            is_initial || mark.index == Index::ZERO
+        } else {
+            self.applied == mark.index && self.machine_cluster.is_none_or(|own| Some(own) == cluster)
+        };
+        let index = mark.index;
+        self.adopt_snapshot(mark, header, sessions)?;
+        if holds_state {
+            return self.rewrite_records();
+        }
+        let records = self.all_records()?;
+        catch_panic(|| database.replace(index, header.version.machine, from, records))?;
+        self.machine = database.view();
+        Ok(())
+    }
+
+    /// Replaces all records in the database with the applier's state, durably.
+    pub(super) fn rewrite_records(&mut self) -> Result<(), Failure> {
+        self.disk.iter_mut().for_each(|disk| disk.base_bytes = None);
+        self.in_transaction(self.version, |_, _| Ok(()))?;
+        self.flush()
+    }
+
+    /// Returns the records of a new database.
+    fn all_records(&mut self) -> Result<Records, Failure> {
+        self.disk.iter_mut().for_each(|disk| disk.base_bytes = None);
+        self.records(self.applied)
+    }
+
+    /// Fails if the database belongs to another cluster than the log or the snapshot.
+    pub(super) fn check_database_cluster(&self) -> Result<(), Failure> {
+        match (self.cluster_id(), self.machine_cluster) {
+            (Some(log), Some(database)) if log != database => Err(Failure(format!(
+                "the database belongs to cluster ID {database}, and the log belongs to cluster ID {log}; give this node its own \
+                 database, or {REPLACE_NODE}"
+            ))),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The remedy for a database that cannot be used.
+pub const REPLACE_NODE: &str = "remove the node from the cluster, and add it again with empty directories";

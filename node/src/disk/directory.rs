@@ -1,0 +1,165 @@
+//! The layout of the directory of a state on disk.
+//!
+//! ```text
+//! LOCK                 locked while a process uses the directory
+//! db-<n>/              the database; the highest number counts, and each replacement gets the next number
+//! received-<index>/    a complete copy from another member, which is not installed yet
+//! tmp-<pid>-<n>/       a copy that is being made, sent or received; removed at startup
+//! ```
+//!
+//! A directory gets its final name by a rename, after its files are durable. A database is never opened under a path that an earlier
+//! database had, because a reader of the earlier database may still be open, and may delete files by name when it closes.
+
+use std::fs::{self, File, TryLockError};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use consensus_api::Index;
+
+const LOCK: &str = "LOCK";
+const DATABASE: &str = "db-";
+const RECEIVED: &str = "received-";
+const SCRATCH: &str = "tmp-";
+
+/// Adds the operation and the path to an error.
+pub(super) fn io_error<'a>(what: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> io::Error + 'a {
+    move |error| io::Error::new(error.kind(), format!("cannot {what} {}: {error}", path.display()))
+}
+
+/// Creates and locks `root`, and removes the leftovers of a crash. Returns the lock, and the number of the database, if there is one.
+pub(super) fn open(root: &Path) -> io::Result<(File, Option<u64>)> {
+    let mut builder = fs::DirBuilder::new();
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    builder.recursive(true).create(root).map_err(io_error("create", root))?;
+    let names = names_in(root)?;
+    let newest = names.iter().filter_map(|name| number_of(name, DATABASE)).max();
+    let is_own = |name: &&String| {
+        *name == LOCK || name.starts_with(SCRATCH) || name.starts_with('.') || *name == "lost+found"
+    };
+    if let Some(foreign) = names.iter().find(|name| !is_own(name)).filter(|_| newest.is_none()) {
+        return Err(io::Error::other(format!(
+            "{} contains {foreign:?}; use an empty directory, and pass an existing database to `OnDisk::open_with_initial`",
+            root.display()
+        )));
+    }
+    let lock = File::create(root.join(LOCK)).map_err(io_error("create a file in", root))?;
+    lock.try_lock().map_err(|error| match error {
+        TryLockError::WouldBlock => io::Error::other(format!(
+            "{} is in use by another process or node; stop it, or choose another directory",
+            root.display()
+        )),
+        TryLockError::Error(error) => io_error("lock", root)(error),
+    })?;
+    // The newest database must be durable before an older database is removed.
+    root.ancestors().take(2).try_for_each(sync_directory)?;
+    let names = names_in(root)?;
+    let newest = names.iter().filter_map(|name| number_of(name, DATABASE)).max();
+    let is_replaced = |name: &str| number_of(name, DATABASE).is_some_and(|number| Some(number) < newest);
+    names
+        .iter()
+        .filter(|name| name.starts_with(SCRATCH) || is_replaced(name))
+        .for_each(|name| remove(&root.join(name)));
+    Ok((lock, newest))
+}
+
+pub(super) fn database(root: &Path, number: u64) -> PathBuf {
+    root.join(format!("{DATABASE}{number}"))
+}
+
+pub(super) fn received(root: &Path, index: Index) -> PathBuf {
+    root.join(format!("{RECEIVED}{index}"))
+}
+
+/// Removes the received copies that a database with the durable index `applied` no longer needs.
+pub(super) fn remove_received(root: &Path, applied: Index) {
+    let is_obsolete = |name: &String| number_of(name, RECEIVED).is_some_and(|index| index <= applied.0);
+    names_in(root)
+        .unwrap_or_default()
+        .into_iter()
+        .filter(is_obsolete)
+        .for_each(|name| remove(&root.join(name)));
+}
+
+/// Renames a directory within its parent, durably.
+pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to).map_err(io_error("rename", from))?;
+    to.parent().map_or(Ok(()), sync_directory)
+}
+
+/// Makes the names in a directory durable. Windows has no such operation.
+pub(super) fn sync_directory(path: &Path) -> io::Result<()> {
+    if cfg!(windows) {
+        return Ok(());
+    }
+    File::open(path).and_then(|directory| directory.sync_all()).map_err(io_error("sync", path))
+}
+
+/// Returns the sorted names in a directory.
+pub(super) fn names_in(directory: &Path) -> io::Result<Vec<String>> {
+    let name = |entry: io::Result<fs::DirEntry>| {
+        entry?
+            .file_name()
+            .into_string()
+            .map_err(|name| io::Error::other(format!("the name {} is not UTF-8", name.display())))
+    };
+    let names = fs::read_dir(directory).and_then(|entries| entries.map(name).collect());
+    let mut names: Vec<String> = names.map_err(io_error("list", directory))?;
+    names.sort_unstable();
+    Ok(names)
+}
+
+fn number_of(name: &str, prefix: &str) -> Option<u64> {
+    name.strip_prefix(prefix)?.parse().ok()
+}
+
+fn remove(path: &Path) {
+    if let Err(error) = fs::remove_dir_all(path)
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        tracing::warn!(%error, ?path, "cannot remove a directory that is no longer needed");
+    }
+}
+
+/// A directory that is removed when this value is dropped, if the directory is obsolete by then.
+#[derive(Debug)]
+pub(crate) struct OwnedDirectory {
+    path: PathBuf,
+    is_obsolete: AtomicBool,
+}
+
+impl OwnedDirectory {
+    /// Creates an empty temporary directory in `root`. Only the owner of the process can read it.
+    pub(super) fn temporary(root: &Path) -> io::Result<Self> {
+        static CREATED: AtomicU64 = AtomicU64::new(0);
+        let path =
+            root.join(format!("{SCRATCH}{}-{}", std::process::id(), CREATED.fetch_add(1, Ordering::Relaxed)));
+        let mut builder = fs::DirBuilder::new();
+        #[cfg(unix)]
+        std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+        builder.recursive(false).create(&path).map_err(io_error("create", &path))?;
+        Ok(Self { path, is_obsolete: AtomicBool::new(true) })
+    }
+
+    /// Takes ownership of a directory that stays until [`make_obsolete`](Self::make_obsolete) is called.
+    pub(super) const fn permanent(path: PathBuf) -> Self {
+        Self { path, is_obsolete: AtomicBool::new(false) }
+    }
+
+    pub(super) fn make_obsolete(&self) {
+        self.is_obsolete.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+}
+
+impl Drop for OwnedDirectory {
+    fn drop(&mut self) {
+        if *self.is_obsolete.get_mut() {
+            remove(&self.path);
+        }
+    }
+}

@@ -1,0 +1,267 @@
+//! [`DiskSnapshots`]: the snapshots of a state on disk, as transfers and backups see them.
+//!
+//! The log's own snapshot storage holds only a checkpoint. A snapshot for a peer or a backup is exported from the database on demand, and is
+//! deleted after its last reader. The files of a received snapshot are written next to the database, and a checkpoint then refers to them.
+
+use std::io::{self, Write};
+use std::ops::Deref;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use consensus_api::database::ExportFn;
+use consensus_api::{
+    SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, SnapshotReader, SnapshotStorage, SnapshotWriter, StorageError,
+};
+use futures::future::BoxFuture;
+use replica::SnapshotHeader;
+
+use crate::disk::archive::{ARCHIVE_MAGIC, Archive, CHECKPOINT_MAGIC, MAGIC_BYTES, Unpacker};
+use crate::disk::directory::{self, OwnedDirectory};
+use crate::pool::Pool;
+
+/// Maximum size in bytes of the header and the sessions that precede the files.
+const PREFIX_BYTES_MAX: usize = 256 << 20;
+
+/// A consistent view of the database, with the mark, the header and the sessions of its snapshot.
+pub(crate) struct View {
+    pub(crate) mark: SnapshotMark,
+    pub(crate) prefix: Vec<u8>,
+    pub(crate) export: ExportFn,
+}
+
+/// Takes a view on the thread of the state machine.
+pub(crate) type TakeView = Box<dyn Fn() -> BoxFuture<'static, Result<View, String>> + Send + Sync>;
+
+/// The snapshot storage that transfers and backups of a state on disk use.
+pub(crate) struct DiskSnapshots {
+    context: Context,
+    take_view: TakeView,
+    /// The export that is being read, if any. Concurrent transfers share it.
+    export: futures::lock::Mutex<Weak<OnPool<Exported>>>,
+}
+
+/// The places that a transfer writes to, and the threads that it writes on.
+#[derive(Clone)]
+struct Context {
+    checkpoints: Arc<dyn SnapshotStorage>,
+    root: Arc<Path>,
+    pool: Arc<Pool>,
+}
+
+/// Runs file I/O in `root` on `pool`.
+async fn run<T: Send + 'static>(
+    pool: &Arc<Pool>,
+    root: &Path,
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> Result<T, StorageError> {
+    let done =
+        pool.call(work).await.unwrap_or_else(|panic| Err(io::Error::other(format!("it panicked: {panic}"))));
+    done.map_err(StorageError::io("cannot copy the database in", root))
+}
+
+impl DiskSnapshots {
+    pub(crate) fn new(
+        checkpoints: Arc<dyn SnapshotStorage>,
+        root: &Path,
+        pool: Arc<Pool>,
+        take_view: TakeView,
+    ) -> Self {
+        Self {
+            context: Context { checkpoints, root: root.into(), pool },
+            take_view,
+            export: futures::lock::Mutex::default(),
+        }
+    }
+
+    /// Copies the database.
+    async fn export(&self) -> Result<OnPool<Exported>, StorageError> {
+        let Context { root, pool, .. } = &self.context;
+        let (view, owned_root, owned_pool) = ((self.take_view)().await, root.to_path_buf(), pool.clone());
+        let copy = move || {
+            let View { mark, prefix, export } = view.map_err(io::Error::other)?;
+            let directory = OwnedDirectory::temporary(&owned_root)?;
+            export(directory.path()).map_err(io::Error::other)?;
+            let archive = Archive::of(directory.path(), prefix)?;
+            Ok(OnPool::new(Exported { mark, archive, directory }, owned_pool))
+        };
+        run(pool, root, copy).await
+    }
+}
+
+#[async_trait]
+impl SnapshotStorage for DiskSnapshots {
+    async fn begin(&self, mark: &SnapshotMark) -> Result<Box<dyn SnapshotWriter>, StorageError> {
+        let (context, mark) = (self.context.clone(), mark.clone());
+        Ok(Box::new(Receiver { context, mark, len: 0, prefix: Vec::new(), body: None }))
+    }
+
+    async fn latest(&self) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {
+        let mut shared = self.export.lock().await;
+        // The log may lack the entries between an older export and the checkpoint.
+        let checkpoint = self.context.checkpoints.latest().await?.map(|checkpoint| checkpoint.mark().index);
+        let export = match shared.upgrade().filter(|export| Some(export.mark.index) >= checkpoint) {
+            Some(export) => export,
+            None => Arc::new(self.export().await?),
+        };
+        *shared = Arc::downgrade(&export);
+        Ok(Some(Box::new(ExportReader(export))))
+    }
+}
+
+/// A copy of the database in a temporary directory.
+struct Exported {
+    mark: SnapshotMark,
+    archive: Archive,
+    directory: OwnedDirectory,
+}
+
+struct ExportReader(Arc<OnPool<Exported>>);
+
+#[async_trait]
+impl SnapshotReader for ExportReader {
+    fn mark(&self) -> &SnapshotMark {
+        &self.0.mark
+    }
+
+    fn len(&self) -> u64 {
+        self.0.archive.len()
+    }
+
+    async fn read_at(&self, offset: u64, bytes_max: usize) -> Result<Bytes, StorageError> {
+        let export = self.0.clone();
+        run(&self.0.pool, self.0.directory.path(), move || export.archive.read_at(offset, bytes_max)).await
+    }
+}
+
+/// Receives a snapshot.
+struct Receiver {
+    context: Context,
+    mark: SnapshotMark,
+    len: u64,
+    /// The header and the sessions. Until `body` is set, all bytes so far.
+    prefix: Vec<u8>,
+    body: Option<Body>,
+}
+
+/// The destination of a snapshot's data.
+enum Body {
+    Files(OnPool<Unpacker>),
+    /// The snapshot of a member that still runs the service's earlier `StateMachine`. It is stored as it is, and imported.
+    Plain(Box<dyn SnapshotWriter>),
+}
+
+impl Receiver {
+    /// Chooses the destination, once the magic has arrived.
+    async fn begin_body(&mut self) -> Result<Option<Body>, StorageError> {
+        let len = SnapshotHeader::len_with_sessions(&self.prefix).and_then(|len| usize::try_from(len).ok());
+        let magic = len.and_then(|len| self.prefix.get(len..)?.get(..MAGIC_BYTES));
+        match len.zip(magic) {
+            None if self.prefix.len() < PREFIX_BYTES_MAX => Ok(None),
+            Some((len, magic)) if magic == ARCHIVE_MAGIC => {
+                let files = Bytes::from(self.prefix.split_off(len)).slice(MAGIC_BYTES..);
+                let Context { root, pool, .. } = self.context.clone();
+                let create = move || Ok(OnPool::new(Unpacker::new(&root)?, pool));
+                let unpacker = run(&self.context.pool, &self.context.root, create).await?;
+                Ok(Some(Body::Files(self.unpack(unpacker, files).await?)))
+            }
+            _ => Ok(Some(Body::Plain(self.store_prefix().await?))),
+        }
+    }
+
+    async fn unpack(
+        &mut self,
+        mut unpacker: OnPool<Unpacker>,
+        chunk: Bytes,
+    ) -> Result<OnPool<Unpacker>, StorageError> {
+        let write =
+            move || unpacker.value.iter_mut().try_for_each(|it| it.write_all(&chunk)).map(|()| unpacker);
+        run(&self.context.pool, &self.context.root, write).await
+    }
+
+    /// Begins a snapshot in the log's own storage, with the bytes in `prefix`.
+    async fn store_prefix(&mut self) -> Result<Box<dyn SnapshotWriter>, StorageError> {
+        let mut writer = self.context.checkpoints.begin(&self.mark).await?;
+        for chunk in std::mem::take(&mut self.prefix).chunks(SNAPSHOT_CHUNK_BYTES_MAX) {
+            writer.append(Bytes::copy_from_slice(chunk)).await?;
+        }
+        Ok(writer)
+    }
+}
+
+#[async_trait]
+impl SnapshotWriter for Receiver {
+    fn len(&self) -> u64 {
+        self.len
+    }
+
+    async fn append(&mut self, chunk: Bytes) -> Result<(), StorageError> {
+        self.len += chunk.len() as u64;
+        self.body = match self.body.take() {
+            Some(Body::Files(unpacker)) => Some(Body::Files(self.unpack(unpacker, chunk).await?)),
+            Some(Body::Plain(mut writer)) => {
+                writer.append(chunk).await.map(|()| Some(Body::Plain(writer)))?
+            }
+            None => {
+                self.prefix.extend_from_slice(&chunk);
+                self.begin_body().await?
+            }
+        };
+        Ok(())
+    }
+
+    async fn finish(mut self: Box<Self>) -> Result<(), StorageError> {
+        match self.body.take() {
+            Some(Body::Plain(writer)) => return writer.finish().await,
+            Some(Body::Files(mut unpacker)) => {
+                // The files must be durable under their final name before the checkpoint refers to them.
+                let path = directory::received(&self.context.root, self.mark.index);
+                let keep =
+                    move || unpacker.value.take().map_or(Ok(()), |unpacker| keep_received(unpacker, path));
+                run(&self.context.pool, &self.context.root, keep).await?;
+                self.prefix.extend_from_slice(CHECKPOINT_MAGIC);
+            }
+            None => {}
+        }
+        self.store_prefix().await?.finish().await
+    }
+}
+
+/// Gives a complete copy the name `path`, unless another member has sent the same state.
+fn keep_received(unpacker: Unpacker, path: PathBuf) -> io::Result<()> {
+    let files = unpacker.finish()?;
+    if path.try_exists()? {
+        return path.parent().map_or(Ok(()), directory::sync_directory);
+    }
+    directory::rename(files.path(), &path)
+}
+
+/// A value that is dropped on a pool, because deleting large files would block the runtime.
+struct OnPool<T: Send + 'static> {
+    /// `None` once the value is taken.
+    value: Option<T>,
+    pool: Arc<Pool>,
+}
+
+impl<T: Send + 'static> OnPool<T> {
+    const fn new(value: T, pool: Arc<Pool>) -> Self {
+        Self { value: Some(value), pool }
+    }
+}
+
+impl Deref for OnPool<Exported> {
+    type Target = Exported;
+
+    fn deref(&self) -> &Exported {
+        self.value.as_ref().expect("an export is taken only in `drop`")
+    }
+}
+
+impl<T: Send + 'static> Drop for OnPool<T> {
+    fn drop(&mut self) {
+        if let Some(value) = self.value.take() {
+            self.pool.run(move || drop(value));
+        }
+    }
+}

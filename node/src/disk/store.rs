@@ -1,0 +1,201 @@
+//! [`Store`]: owns the directory of a state on disk, and replaces the database in it.
+
+use std::error::Error;
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use consensus_api::database::{FIRST_RECORD_KEY, Records, Transaction};
+use consensus_api::{Failure, Index};
+use replica::{Digesting, REPLACE_NODE};
+
+use crate::disk::archive::{ARCHIVE_MAGIC, Archive, CHECKPOINT_MAGIC, MAGIC_BYTES, Unpacker};
+use crate::disk::directory::{self, OwnedDirectory};
+use crate::disk::{ApplyBatch, DiskError, DiskStateMachine, OnDisk};
+use crate::lock::lock;
+
+/// The key of the record that every database has from its creation on: 1 byte, and then the digest of the initial files, if any.
+const ORIGIN_KEY: u32 = 0;
+
+/// Opens the database in a directory.
+pub(super) type OpenFn<D> = dyn Fn(&Path) -> Result<D, DiskError> + Send + Sync;
+
+/// An open database. A database that was replaced is deleted once its last reader has finished.
+pub(super) struct Opened<D> {
+    pub(super) database: D,
+    pub(super) initial_digest: Option<[u8; 16]>,
+    number: u64,
+    pub(super) directory: OwnedDirectory,
+}
+
+/// The locked directory of a state on disk, with its current database.
+pub(super) struct Store<D> {
+    current: Mutex<Arc<Opened<D>>>,
+    pub(super) files: Files<D>,
+    pub(super) last_error: Arc<Mutex<Option<Arc<dyn Error + Send + Sync>>>>,
+}
+
+/// The directory, and the function that opens a database in it.
+pub(super) struct Files<D> {
+    pub(super) root: PathBuf,
+    open: Box<OpenFn<D>>,
+    _lock: File,
+}
+
+impl<D: DiskStateMachine> Store<D> {
+    /// Opens the newest database in `root`. Creates it first, empty or as a copy of `initial`, if it has no entries yet.
+    pub(super) fn open(root: &Path, initial: Option<&Path>, open: Box<OpenFn<D>>) -> Result<Self, DiskError> {
+        let root = std::path::absolute(root)?;
+        let (lock, newest) = directory::open(&root)?;
+        let files = Files { root, open, _lock: lock };
+        let current = match (newest.map(|number| files.open(number)).transpose()?, initial) {
+            (Some(current), None) => current,
+            (Some(current), _) if current.database.record(FIRST_RECORD_KEY)?.is_some() => current,
+            (current, Some(initial)) => files.create_from(initial, current)?,
+            (None, None) => {
+                files.install(OwnedDirectory::temporary(&files.root)?.path(), 1, None, Records::new())?
+            }
+        };
+        Ok(Self { current: Mutex::new(Arc::new(current)), files, last_error: Arc::default() })
+    }
+
+    pub(super) fn current(&self) -> Arc<Opened<D>> {
+        lock(&self.current).clone()
+    }
+
+    /// Keeps an error of the database, and returns its text.
+    pub(super) fn fail(&self, error: DiskError) -> Failure {
+        let failure = Failure::with_sources(&*error);
+        *lock(&self.last_error) = Some(error.into());
+        failure
+    }
+
+    /// Replaces the database with the snapshot data in `from`, and stores `records` in it.
+    pub(super) fn replace(
+        &self,
+        index: Index,
+        version: u32,
+        from: &mut dyn Read,
+        records: Records,
+    ) -> Result<(), DiskError> {
+        let (root, mut magic) = (&self.files.root, Vec::new());
+        from.take(MAGIC_BYTES as u64).read_to_end(&mut magic)?;
+        let staged = if magic == CHECKPOINT_MAGIC {
+            let received = directory::received(root, index);
+            if !received.try_exists()? {
+                return Err(format!(
+                    "the database in {} lacks entries up to {index}, which the log no longer has; it was deleted or replaced by an older \
+                     copy, or its `flush` is not durable; bring the database back, or {REPLACE_NODE}",
+                    root.display()
+                )
+                .into());
+            }
+            OwnedDirectory::permanent(received)
+        } else if magic == ARCHIVE_MAGIC {
+            let mut unpacker = Unpacker::new(root)?;
+            io::copy(&mut io::BufReader::with_capacity(256 << 10, from), &mut unpacker)?;
+            unpacker.finish()?
+        } else {
+            let staged = OwnedDirectory::temporary(root)?;
+            let database = (self.files.open)(staged.path())?;
+            database.import(version, &mut magic.chain(from))?;
+            database.flush()?;
+            staged
+        };
+        let replaced = self.current();
+        *lock(&self.current) =
+            Arc::new(self.files.install(staged.path(), replaced.number + 1, None, records)?);
+        replaced.directory.make_obsolete();
+        directory::remove_received(root, index);
+        Ok(())
+    }
+}
+
+impl<D: DiskStateMachine> Files<D> {
+    /// Opens the database that has this number.
+    fn open(&self, number: u64) -> Result<Opened<D>, DiskError> {
+        let path = directory::database(&self.root, number);
+        let database = (self.open)(&path)?;
+        let Some(origin) = database.record(ORIGIN_KEY)? else {
+            return Err(format!(
+                "the database in {} lacks the node's records; its files were replaced, or it keeps its files outside that directory",
+                path.display()
+            )
+            .into());
+        };
+        let initial_digest = origin.get(1..).and_then(<[u8]>::first_chunk).copied();
+        Ok(Opened { database, initial_digest, number, directory: OwnedDirectory::permanent(path) })
+    }
+
+    /// Returns a database with the files of `initial`. `current` has no entries, and is kept if it was created from the same files.
+    fn create_from(&self, initial: &Path, current: Option<Opened<D>>) -> Result<Opened<D>, DiskError> {
+        if initial.is_file() || self.root.starts_with(std::path::absolute(initial)?) {
+            let remedy = "pass a separate directory that contains only the files of the closed database";
+            return Err(format!("{} cannot be the initial database; {remedy}", initial.display()).into());
+        }
+        let mut copy = DigestingUnpacker(Digesting::new(()), Unpacker::new(&self.root)?);
+        Archive::of(initial, Vec::new())?.write_from(MAGIC_BYTES as u64, &mut copy)?;
+        let (digest, staged) = (Some(copy.0.finish()), copy.1.finish()?);
+        match current {
+            Some(current) if current.initial_digest == digest => Ok(current),
+            replaced => {
+                let number = replaced.as_ref().map_or(1, |replaced| replaced.number + 1);
+                let created = self.install(staged.path(), number, digest, Records::new())?;
+                replaced.inspect(|replaced| replaced.directory.make_obsolete());
+                Ok(created)
+            }
+        }
+    }
+
+    /// Stores `records` in the database in `staged`, and makes it the database with this number.
+    ///
+    /// The rename is the only step that changes the current database, so a crash leaves either the old or the new database.
+    fn install(
+        &self,
+        staged: &Path,
+        number: u64,
+        digest: Option<[u8; 16]>,
+        mut records: Records,
+    ) -> Result<Opened<D>, DiskError> {
+        let database = (self.open)(staged)?;
+        records.push((ORIGIN_KEY, std::iter::once(1).chain(digest.into_iter().flatten()).collect()));
+        commit(&database, 0, &mut |_| Ok(records.clone()))?;
+        database.flush()?;
+        for (key, value) in &records {
+            if database.record(*key)?.as_ref() != Some(value) {
+                let remedy = "`DiskStateMachine::apply` must store and commit each record, and `record` must return it";
+                return Err(
+                    format!("the database does not return record {key} as it was stored; {remedy}").into()
+                );
+            }
+        }
+        drop(database);
+        directory::sync_directory(staged)?;
+        directory::rename(staged, &directory::database(&self.root, number))?;
+        self.open(number)
+    }
+}
+
+/// Runs a transaction in `database`.
+pub(super) fn commit<D: DiskStateMachine>(
+    database: &D,
+    version: u32,
+    transaction: Transaction<'_, OnDisk<D>>,
+) -> Result<(), DiskError> {
+    database.apply(ApplyBatch { version, transaction })
+}
+
+/// Unpacks an archive, and computes its digest.
+struct DigestingUnpacker(Digesting, Unpacker);
+
+impl Write for DigestingUnpacker {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let taken = self.1.write(bytes)?;
+        self.0.write_all(&bytes[..taken]).map(|()| taken)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

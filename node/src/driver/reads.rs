@@ -1,0 +1,104 @@
+//! Routes the reads that are ready. A barrier completes on the driver, a read of a state on disk runs on a pool, and the worker runs the rest.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use consensus_api::database::Database;
+use consensus_api::{Engine, Failure, Index, LogStorage, SnapshotStorage, StateMachine, Transport};
+use replica::{Applier, ReadLevel, catch_panic};
+use tokio::sync::mpsc;
+
+use crate::disk::snapshots::{DiskSnapshots, TakeView, View};
+use crate::driver::Driver;
+use crate::handle::request::Request;
+use crate::handle::ticket::ReadFn;
+use crate::pool::Pool;
+
+/// The database of a state on disk, and the threads that read it.
+pub(crate) struct DiskReads<S> {
+    database: Arc<dyn Database<S>>,
+    pool: Arc<Pool>,
+    /// Each read and each export holds a clone of this sender.
+    running: mpsc::Sender<()>,
+    finished: mpsc::Receiver<()>,
+}
+
+impl<S: StateMachine> DiskReads<S> {
+    pub(crate) fn new(database: Arc<dyn Database<S>>, pool: Arc<Pool>) -> Self {
+        let (running, finished) = mpsc::channel(1);
+        Self { database, pool, running, finished }
+    }
+
+    /// Returns the snapshots for transfers and backups. They take their views through `requests`, and do not keep the node alive.
+    pub(crate) fn snapshots(
+        &self,
+        checkpoints: Arc<dyn SnapshotStorage>,
+        requests: mpsc::WeakUnboundedSender<Request<S>>,
+    ) -> DiskSnapshots {
+        let running = self.running.downgrade();
+        let request_view: TakeView = Box::new(move || {
+            let running = running.clone();
+            let (read, receiver) = ReadFn::on_applier(|applier| take_view(applier, running));
+            // If the node has stopped, the request is dropped, which closes the receiver.
+            let request = Request::Read { level: ReadLevel::AtLeast(Index::ZERO), read, bytes: 0 };
+            let _ = requests.upgrade().map(|requests| requests.send(request));
+            Box::pin(async move {
+                let view = receiver.await.map_err(|_| STOPPED.to_owned())?;
+                view.map_err(|error| error.to_string())?.map_err(|failure| failure.0)
+            })
+        });
+        DiskSnapshots::new(checkpoints, self.database.directory(), self.pool.clone(), request_view)
+    }
+
+    /// Waits for the reads and the exports in progress, because they keep the database open.
+    pub(crate) async fn end(self) {
+        let Self { running, mut finished, .. } = self;
+        drop(running);
+        finished.recv().await;
+    }
+}
+
+const STOPPED: &str = "the node has stopped";
+
+/// Takes a view of the database between 2 transactions. Its export holds `running`.
+fn take_view<S: StateMachine>(applier: &Applier<S>, running: mpsc::WeakSender<()>) -> Result<View, Failure> {
+    let database = applier.database().ok_or_else(|| Failure("the state is not on disk".to_owned()))?;
+    let ((mark, prefix), export) =
+        (applier.snapshot_of(()).into_prefix()?, catch_panic(|| database.export())?);
+    let export = Box::new(move |directory: &Path| {
+        let _running = running.upgrade().ok_or_else(|| Failure(STOPPED.to_owned()))?;
+        export(directory)
+    });
+    Ok(View { mark, prefix, export })
+}
+
+impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
+    /// Takes the reads that do not need the worker out of the replica's outputs. The remaining reads keep their deadlines.
+    pub(super) fn route_reads(&mut self) {
+        let (applied, is_inline) = (self.replica.applied_index(), self.worker.is_inline());
+        let reads = &mut self.replica.direct_outputs().reads;
+        if is_inline
+            && self.disk_reads.is_none()
+            && !reads.iter().any(|it| matches!(it.read, ReadFn::Barrier(_)))
+        {
+            return; // the common case
+        }
+        for ticket in std::mem::take(reads) {
+            match (&ticket.read, &self.disk_reads) {
+                (ReadFn::Barrier(_), _) => ticket.pass_barrier(applied),
+                (ReadFn::State(_), Some(disk)) => {
+                    let (take, held) =
+                        (self.deadlines.share_read(ticket), (disk.database.clone(), disk.running.clone()));
+                    disk.pool.run(move || {
+                        take().into_iter().for_each(|read| read.run_on(Ok(&held.0.view())));
+                        drop(held);
+                    });
+                }
+                (ReadFn::State(_), None) if !is_inline => {
+                    reads.push(self.deadlines.share_with_worker(ticket));
+                }
+                _ => reads.push(ticket),
+            }
+        }
+    }
+}

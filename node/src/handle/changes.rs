@@ -1,0 +1,169 @@
+//! [`Changes`]: the stream of the commands that the state machine has applied.
+//!
+//! The consumer pulls entries from the cache or the log, so the node neither buffers nor waits for it.
+
+use std::collections::VecDeque;
+use std::fmt;
+
+use bytes::Bytes;
+use consensus_api::{ChangePosition, Entry, EntryKind, Error, Index, Payload, SessionOp, StateMachine};
+use futures::Stream;
+use replica::{ReadLevel, Skipped, Status};
+use tokio::sync::oneshot;
+
+use crate::handle::Node;
+use crate::handle::request::Request;
+
+/// A command that the state machine has applied.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Change<C> {
+    /// The position of the command. Resume at [`position.next()`](ChangePosition::next).
+    pub position: ChangePosition,
+    /// The command.
+    pub command: C,
+}
+
+/// The error of a change stream.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ChangeError {
+    /// This node no longer has the commands at the stream's position. Another member may still have them.
+    #[error(
+        "the changes at {wanted} are compacted, and this node has them from {first} on; read the state again, and raise `keep_bytes` to keep more"
+    )]
+    Compacted {
+        /// The position of the stream.
+        wanted: ChangePosition,
+        /// The first position that this node has.
+        first: ChangePosition,
+    },
+    /// The node has stopped, or its log cannot be read.
+    #[error(transparent)]
+    Node(#[from] Error),
+}
+
+/// A stream of the applied commands, in log order. See [`Node::changes`].
+pub struct Changes<S: StateMachine> {
+    node: Node<S>,
+    /// The position after the commands in `buffer`.
+    unread: ChangePosition,
+    buffer: VecDeque<(ChangePosition, Bytes)>,
+}
+
+impl<S: StateMachine, D> Node<S, D> {
+    /// Returns the stream of the commands that are applied at `from` or later. It is the same on every member, including learners, so a
+    /// consumer can resume on another member.
+    ///
+    /// The stream has each applied command once: it omits the retries of client sessions. It includes the commands of timers, and the commands
+    /// that the state machine rejected in its response. It omits the commands of [`StateMachine::members_changed`].
+    ///
+    /// A slow consumer neither delays the node nor retains the log, and buffers about 1 MiB. The stream keeps the node alive, like any handle.
+    pub fn changes(&self, from: ChangePosition) -> Changes<S> {
+        Changes {
+            node: self.of_any_engine(),
+            unread: from.max(ChangePosition::START),
+            buffer: VecDeque::new(),
+        }
+    }
+}
+
+impl<S: StateMachine> Changes<S> {
+    /// Returns the next command, and waits if there is none yet. Dropping the future loses no command.
+    ///
+    /// # Errors
+    /// [`ChangeError`]. The position stays, so no command is ever skipped.
+    pub async fn next(&mut self) -> Result<Change<S::Command>, ChangeError> {
+        loop {
+            let Some((position, command)) = self.buffer.front().cloned() else {
+                self.fill().await?;
+                continue;
+            };
+            let command = S::Command::decode(command).map_err(|error| unreadable(position.index, error))?;
+            self.buffer.pop_front();
+            return Ok(Change { position, command });
+        }
+    }
+
+    /// Returns the position from which a new stream continues this stream.
+    pub fn position(&self) -> ChangePosition {
+        self.buffer.front().map_or(self.unread, |(position, _)| *position)
+    }
+
+    /// Converts this value to a [`Stream`], which ends after its first error.
+    pub fn into_stream(self) -> impl Stream<Item = Result<Change<S::Command>, ChangeError>> + Send {
+        futures::stream::try_unfold(
+            self,
+            |mut changes| async move { Ok(Some((changes.next().await?, changes))) },
+        )
+    }
+
+    /// Waits for the next entries, and buffers their applied commands.
+    async fn fill(&mut self) -> Result<(), ChangeError> {
+        let first = self.unread.index;
+        let is_ready =
+            |status: &Status| status.applied.min(status.commit) >= first || status.stopped.is_some();
+        drop(self.node.watch().wait_for(is_ready).await);
+        let entries = match self.read_entries().await {
+            // The log may have been compacted during the read.
+            Err(ChangeError::Node(_)) => self.read_entries().await?,
+            entries => entries?,
+        };
+        let Some(last) = entries.last().map(|entry| entry.index) else { return Ok(()) };
+        let level = ReadLevel::AtLeast(Index::ZERO);
+        let skipped =
+            self.node.with_applier(level, move |applier| applier.skipped().within(first..=last)).await?;
+        if skipped.known_after() >= first {
+            return Err(self.compacted(skipped.known_after()));
+        }
+        for entry in &entries {
+            let commands = applied_commands(entry, &skipped)?;
+            self.buffer.extend(commands.into_iter().filter(|(position, _)| *position >= self.unread));
+            self.unread = ChangePosition::after_entry(entry.index);
+        }
+        Ok(())
+    }
+
+    /// Returns consecutive applied entries, beginning with the entry of `unread`.
+    async fn read_entries(&self) -> Result<Vec<Entry>, ChangeError> {
+        let (first, shared, (response, receiver)) =
+            (self.unread.index, self.node.shared(), oneshot::channel());
+        shared.send(Request::ReadLog { first, response })?;
+        let Ok(reading) = receiver.await else { return Err(shared.wait_until_stopped().await.into()) };
+        let entries =
+            reading.map_err(|upto| self.compacted(upto))?.await.map_err(|error| unreadable(first, error))?;
+        if entries.is_empty() || !(first.0..).zip(&entries).all(|(index, entry)| entry.index.0 == index) {
+            return Err(unreadable(first, "the log lacks it").into());
+        }
+        Ok(entries)
+    }
+
+    const fn compacted(&self, upto: Index) -> ChangeError {
+        ChangeError::Compacted { wanted: self.unread, first: ChangePosition::after_entry(upto) }
+    }
+}
+
+/// Returns the commands of `entry` that were applied, without their session operations.
+fn applied_commands(entry: &Entry, skipped: &Skipped) -> Result<Vec<(ChangePosition, Bytes)>, Error> {
+    let mut commands = Vec::new();
+    for (offset, command) in (0..).zip(entry.commands()) {
+        let position = ChangePosition { index: entry.index, offset };
+        let mut command = command.map_err(|error| unreadable(entry.index, error))?;
+        let is_command = entry.kind == EntryKind::Commands
+            || matches!(SessionOp::decode(&mut command), Ok(SessionOp::Command { .. }));
+        if is_command && !skipped.contains(position) {
+            commands.push((position, command));
+        }
+    }
+    Ok(commands)
+}
+
+fn unreadable(index: Index, cause: impl fmt::Display) -> Error {
+    Error::Refused { reason: format!("the changes in entry {index} cannot be read: {cause}") }
+}
+
+impl<S: StateMachine> fmt::Debug for Changes<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Changes").field("position", &self.position()).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,83 @@
+//! The methods of [`Node`] that read beside the state machine: the read barrier, queries on a view, and the members with their labels.
+
+use consensus_api::{Error, Index, Member, Queryable, StateMachine};
+use futures::future::Either;
+use replica::{Applier, ReadLevel};
+use tokio::sync::oneshot;
+
+use crate::handle::Node;
+use crate::handle::ticket::ReadFn;
+
+impl<S: StateMachine, D> Node<S, D> {
+    /// Waits until this node's state is as recent as `level` requires, and returns an index that the state has reached. With
+    /// [`ReadLevel::Linearizable`], the state then has every write that completed on any node before this call.
+    ///
+    /// The barrier does not wait for later commands, and delays no command. Use it before you read the state in another way than through
+    /// [`read`](Self::read), or to find the position for [`changes`](Self::changes).
+    ///
+    /// # Errors
+    /// As for [`read_at`](Self::read_at).
+    #[doc(alias("read index", "ensure_linearizable"))]
+    pub fn read_barrier(
+        &self,
+        level: ReadLevel,
+    ) -> impl Future<Output = Result<Index, Error>> + Send + use<S, D> {
+        let (sender, receiver) = oneshot::channel();
+        self.submit_read(level, ReadFn::Barrier(sender), receiver)
+    }
+
+    /// Returns the members with their labels, sorted by ID, as of a state at `level`. A member's labels appear soon after it has started.
+    ///
+    /// # Errors
+    /// As for [`read_at`](Self::read_at).
+    pub async fn members_with_labels(&self, level: ReadLevel) -> Result<Vec<Member>, Error> {
+        self.with_applier(level, |applier| applier.members()).await
+    }
+
+    /// Evaluates a query at `level`, as for a remote client. The query runs beside the state machine if the state is on disk, or if
+    /// [`Queryable::view_for`] returns a view.
+    ///
+    /// # Errors
+    /// As for [`read_at`](Self::read_at).
+    pub async fn query(&self, level: ReadLevel, query: S::Query) -> Result<S::Answer, Error>
+    where
+        S: Queryable,
+    {
+        self.query_with(level, query, S::query).await
+    }
+
+    /// Runs `evaluate` where [`query`](Self::query) would run the query.
+    #[doc(hidden)]
+    pub async fn query_with<A: Send + 'static>(
+        &self,
+        level: ReadLevel,
+        query: S::Query,
+        evaluate: impl FnOnce(&S, S::Query) -> A + Send + 'static,
+    ) -> Result<A, Error>
+    where
+        S: Queryable,
+    {
+        let read = move |state: &S| match state.view_for(&query) {
+            Some(view) => Either::Left(move || evaluate(&view, query)),
+            None => Either::Right(evaluate(state, query)),
+        };
+        match self.read_at(level, read).await? {
+            Either::Left(evaluate) => self.shared().pool.call(evaluate).await.map_err(|_| read_panicked()),
+            Either::Right(answer) => Ok(answer),
+        }
+    }
+
+    /// Runs `read` on the thread of the state machine.
+    pub(crate) async fn with_applier<A: Send + 'static>(
+        &self,
+        level: ReadLevel,
+        read: impl FnOnce(&mut Applier<S>) -> A + Send + 'static,
+    ) -> Result<A, Error> {
+        let (read, receiver) = ReadFn::on_applier(read);
+        self.submit_read(level, read, receiver).await
+    }
+}
+
+pub(super) fn read_panicked() -> Error {
+    Error::Refused { reason: "the read panicked".to_owned() }
+}

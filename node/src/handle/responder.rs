@@ -1,0 +1,49 @@
+//! [`Responder`]: delivers the responses of an entry to the clients that wait for them.
+
+use consensus_api::{Error, Index, Time};
+use replica::{APPLY_BEHIND, Reply, Tickets};
+
+use crate::handle::ticket::ProposalTicket;
+
+/// The tickets of an entry, in the order of its commands.
+#[derive(Debug)]
+pub(crate) struct Responder<A> {
+    index: Index,
+    tickets: Tickets<ProposalTicket<A>>,
+    /// The ticket of an atomic batch that expects more responses.
+    unfinished: Option<ProposalTicket<A>>,
+    /// Number of responses to drop, because their atomic batch timed out after its first response.
+    unwanted: u32,
+}
+
+impl<A> Responder<A> {
+    pub(crate) const fn new(index: Index, tickets: Tickets<ProposalTicket<A>>) -> Self {
+        Self { index, tickets, unfinished: None, unwanted: 0 }
+    }
+
+    /// Delivers the response to the next command.
+    #[inline]
+    pub(crate) fn respond(&mut self, reply: Reply<A>) {
+        if self.unwanted > 0 {
+            self.unwanted -= 1;
+        } else if let Some(ticket) = self.unfinished.take().or_else(|| self.tickets.next().flatten()) {
+            self.unfinished = ticket.respond(self.index, reply);
+        }
+    }
+
+    /// Fails the tickets whose deadline has passed, and returns the next deadline. The tickets are in the order of their deadlines.
+    pub(crate) fn expire(&mut self, now: Time) -> Time {
+        let is_expired = |ticket: &ProposalTicket<A>| ticket.deadline <= now;
+        if let Some(ticket) = self.unfinished.take_if(|ticket| is_expired(ticket)) {
+            self.unwanted = ticket.responses_left();
+            ticket.fail(Error::OutcomeUnknown { reason: APPLY_BEHIND });
+        }
+        while let Some(ticket) = self.tickets.take_expired(is_expired, ProposalTicket::responses_left) {
+            ticket.fail(Error::OutcomeUnknown { reason: APPLY_BEHIND });
+        }
+        self.unfinished
+            .as_ref()
+            .or(self.tickets.as_mut_slice().first())
+            .map_or(Time::MAX, |ticket| ticket.deadline)
+    }
+}

@@ -1,0 +1,261 @@
+//! [`Outbox`]: events in the replicated state, which 1 member delivers to another system.
+//!
+//! The deliverer first commits an acknowledgement, and uses its index as the fencing token. A later deliverer therefore has a higher token,
+//! on every engine. The library keeps no replicated state of its own for the outbox.
+
+use std::collections::VecDeque;
+use std::fmt::Display;
+use std::pin::pin;
+use std::time::Duration;
+
+use consensus_api::{ClusterId, ConnectionState, Error, Index, Role, StateMachine};
+use futures::future::{Either, select};
+use replica::{ReadLevel, Status};
+use serde::{Deserialize, Serialize};
+
+use crate::handle::Node;
+
+/// Maximum number of events that are delivered between 2 acknowledgements.
+const EVENTS_MAX: usize = 256;
+/// Maximum backoff after a failed delivery.
+const BACKOFF_MAX: Duration = Duration::from_secs(10);
+
+/// Any error. It is the same type as [`DiskError`](crate::DiskError).
+type ReadError = Box<dyn std::error::Error + Send + Sync>;
+
+/// A state with a queue of events for another system, such as webhooks or mails. `C` is the state machine's command.
+///
+/// A command adds an event to the queue, atomically with its other changes. [`Node::deliver_outbox`] delivers the events. A state in memory
+/// can keep them in an [`OutboxQueue`], and a database in a table.
+pub trait Outbox<C> {
+    /// The type of the events.
+    type Event: Send + 'static;
+
+    /// Returns up to `count_max` of the oldest events, each with its sequence number. Sequence numbers begin at 1 or above, increase, and are
+    /// never used again.
+    ///
+    /// # Errors
+    /// An error of the database. The deliverer logs it and retries.
+    fn pending(&self, count_max: usize) -> Result<Vec<(u64, Self::Event)>, ReadError>;
+
+    /// Returns the command that removes all events up to and including `sequence`. The command may find no such events.
+    fn acknowledge(sequence: u64) -> C;
+}
+
+/// An event that is being delivered.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Delivery<E> {
+    /// The event.
+    pub event: E,
+    /// The event's sequence number.
+    pub sequence: u64,
+    /// The cluster ID and the sequence number as text. Every delivery of the event has the same key, and no other event has this key.
+    pub idempotency_key: String,
+    /// A number that is higher for each new deliverer in this cluster. A receiver that rejects numbers below the highest number that it has
+    /// seen is safe from a former deliverer that was paused or cut off.
+    pub fencing_token: u64,
+}
+
+/// The events of a state in memory, with their sequence numbers. Make it a field of the state.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct OutboxQueue<E> {
+    /// The sequence number of the last removed event.
+    removed: u64,
+    events: VecDeque<E>,
+}
+
+impl<E> Default for OutboxQueue<E> {
+    fn default() -> Self {
+        Self { removed: 0, events: VecDeque::new() }
+    }
+}
+
+impl<E> OutboxQueue<E> {
+    /// Adds an event.
+    pub fn push(&mut self, event: E) {
+        self.events.push_back(event);
+    }
+
+    /// Returns the number of events. The queue grows while the receiver is unavailable, so reject commands above a limit.
+    pub fn len(&self) -> usize {
+        self.events.len()
+    }
+
+    /// Returns whether all events are delivered.
+    pub fn is_empty(&self) -> bool {
+        self.events.is_empty()
+    }
+
+    /// Returns the result for [`Outbox::pending`].
+    pub fn pending(&self, count_max: usize) -> Vec<(u64, E)>
+    where
+        E: Clone,
+    {
+        (self.removed + 1..).zip(self.events.iter().cloned()).take(count_max).collect()
+    }
+
+    /// Removes all events up to and including `sequence`. Call it for the command of [`Outbox::acknowledge`].
+    pub fn remove_upto(&mut self, sequence: u64) {
+        let count = sequence.saturating_sub(self.removed).min(self.events.len() as u64);
+        self.events.drain(..count as usize);
+        self.removed += count;
+    }
+}
+
+/// The progress of this member as the deliverer.
+#[derive(Default)]
+struct Progress {
+    /// The sequence number of the last event that this member has delivered.
+    delivered: u64,
+    /// The fencing token. `None` if this member needs a new token before it delivers.
+    token: Option<Index>,
+}
+
+impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
+    /// Passes the events of the [`Outbox`] to `deliver`, at least once and in order, until the node stops. Returns the cause of the stop.
+    ///
+    /// Run this on every member. Only the leader delivers. With a leaderless engine, the first connected voter delivers, and the next voter
+    /// takes over if the outbox makes no progress. Around a failover, 2 members may deliver the same events, with different
+    /// [fencing tokens](Delivery::fencing_token).
+    ///
+    /// If `deliver` fails, the same event is retried with a backoff of up to 10 s, and later events wait. Give `deliver` a timeout. Its future
+    /// is dropped if this member stops being the deliverer. This future keeps the node alive, like any handle.
+    pub async fn deliver_outbox<F, E>(&self, mut deliver: impl FnMut(Delivery<S::Event>) -> F) -> Error
+    where
+        F: Future<Output = Result<(), E>>,
+        E: Display,
+    {
+        let (mut status, mut progress) = (self.watch(), Progress::default());
+        loop {
+            let elected = status.wait_for(|status| rank(status).is_some() || status.stopped.is_some()).await;
+            let Some(own_rank) = elected.ok().and_then(|status| rank(&status)) else {
+                return self.shared().stopped();
+            };
+            let has_changed = async { drop(status.wait_for(|status| rank(status) != Some(own_rank)).await) };
+            progress.token = None;
+            if let Either::Right((error, _)) =
+                select(pin!(has_changed), pin!(self.deliver_at_rank(own_rank, &mut progress, &mut deliver)))
+                    .await
+            {
+                return error;
+            }
+        }
+    }
+
+    /// Delivers events until the node stops. `rank` is the number of members that have precedence.
+    async fn deliver_at_rank<F, E>(
+        &self,
+        rank: u32,
+        progress: &mut Progress,
+        deliver: &mut impl FnMut(Delivery<S::Event>) -> F,
+    ) -> Error
+    where
+        F: Future<Output = Result<(), E>>,
+        E: Display,
+    {
+        let timing = self.shared().timing;
+        let mut backoff = timing.heartbeat;
+        loop {
+            let applied = self.shared().status.read(|status| status.applied);
+            let result = match (self.oldest_event().await, self.cluster_id()) {
+                (Ok(Some(oldest)), Some(cluster)) => {
+                    self.shared().sleep(timing.election_timeout_max.saturating_mul(rank)).await;
+                    if rank > 0 && self.oldest_event().await != Ok(Some(oldest)) {
+                        progress.token = None;
+                        continue;
+                    }
+                    self.deliver_pending(cluster, progress, deliver).await
+                }
+                (Ok(_), _) => {
+                    drop(
+                        self.watch()
+                            .wait_for(|status| status.applied > applied || status.stopped.is_some())
+                            .await,
+                    );
+                    Ok(())
+                }
+                (Err(cause), _) => Err(cause),
+            };
+            if self.shared().status.read(|status| status.stopped.is_some()) {
+                return self.shared().wait_until_stopped().await;
+            }
+            if let Err(cause) = result {
+                tracing::warn!(
+                    node = self.id().0,
+                    ?cause,
+                    "the outbox cannot be delivered; retrying in {backoff:?}"
+                );
+                // The receiver may have seen the token of another member.
+                progress.token = None;
+                self.shared().sleep(backoff).await;
+                backoff = backoff.saturating_mul(2).min(BACKOFF_MAX);
+            } else {
+                backoff = timing.heartbeat;
+            }
+        }
+    }
+
+    /// Delivers and acknowledges the oldest events.
+    async fn deliver_pending<F, E>(
+        &self,
+        cluster: ClusterId,
+        progress: &mut Progress,
+        deliver: &mut impl FnMut(Delivery<S::Event>) -> F,
+    ) -> Result<(), String>
+    where
+        F: Future<Output = Result<(), E>>,
+        E: Display,
+    {
+        let token = match progress.token {
+            Some(token) => token,
+            None => *progress.token.insert(self.acknowledge(progress.delivered).await?),
+        };
+        for (sequence, event) in self.pending(EVENTS_MAX).await? {
+            let idempotency_key = format!("{cluster}-{sequence}");
+            let delivered =
+                deliver(Delivery { event, sequence, idempotency_key, fencing_token: token.0 }).await;
+            delivered.map_err(|error| format!("event {sequence}: {error}"))?;
+            progress.delivered = sequence;
+        }
+        self.acknowledge(progress.delivered).await?;
+        match self.oldest_event().await? {
+            Some(oldest) if oldest <= progress.delivered => Err(format!(
+                "the command of `Outbox::acknowledge` has not removed event {oldest}, or its number was used again"
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Commits the removal of the events up to `sequence`, and returns the index of that entry.
+    async fn acknowledge(&self, sequence: u64) -> Result<Index, String> {
+        let written = self.propose_indexed(S::acknowledge(sequence)).await;
+        written.map(|(index, _)| index).map_err(|error| error.to_string())
+    }
+
+    async fn pending(&self, count_max: usize) -> Result<Vec<(u64, S::Event)>, String> {
+        let read = move |state: &S| state.pending(count_max).map_err(|error| error.to_string());
+        self.read_at(ReadLevel::AtLeast(Index::ZERO), read).await.map_err(|error| error.to_string())?
+    }
+
+    /// Returns the sequence number of the oldest event.
+    async fn oldest_event(&self) -> Result<Option<u64>, String> {
+        Ok(self.pending(1).await?.first().map(|(sequence, _)| *sequence))
+    }
+}
+
+/// Returns the number of members that deliver in preference to this member. Returns `None` if this member does not deliver.
+fn rank(status: &Status) -> Option<u32> {
+    let is_disconnected = |voter| {
+        status.connections.iter().any(|peer| peer.peer == voter && peer.reach != ConnectionState::Open)
+    };
+    match status.role {
+        _ if status.stopped.is_some() => None,
+        Role::Leader => Some(0),
+        Role::Peer if status.membership.is_voter(status.node) => {
+            let before = status.membership.voters().iter().filter(|voter| **voter < status.node);
+            Some(before.filter(|voter| !is_disconnected(**voter)).count() as u32)
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,4 @@
+//! A state in an embedded database: implement [`DiskStateMachine`], and give the node an [`OnDisk`].
+
+#[doc(inline)]
+pub use node::{ApplyBatch, DiskError, DiskQueryable, DiskSnapshot, DiskStateMachine, Export, OnDisk};
