@@ -2,8 +2,8 @@
 
 #[doc(inline)]
 pub use client::{
-    ClientAccess, ClientCredentials, Endpoint, InProcess, Permission, Remote, Reply as ClientReply,
-    Request as ClientRequest, Secret, enable_keepalive,
+    ByteStream, ClientAccess, ClientCredentials, Dialer, Endpoint, InProcess, Incoming, IncomingSender,
+    Permission, Remote, Reply as ClientReply, Request as ClientRequest, Secret, enable_keepalive,
 };
 #[cfg(feature = "tls")]
 #[doc(inline)]

@@ -16,4 +16,6 @@ pub use node::SystemClock;
 pub use transport_tcp::Tls;
 #[cfg(feature = "tcp")]
 #[doc(inline)]
-pub use transport_tcp::{Listener as TcpListener, Peers, Resolver, Secret};
+pub use transport_tcp::{
+    ByteStream, Dialer, Incoming, IncomingSender, Listener as TcpListener, Peers, Resolver, Secret,
+};

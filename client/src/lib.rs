@@ -12,6 +12,7 @@
 //! * [`AdminClient`]: changes the membership, reads the members' status and takes backups, through the same listeners.
 //! * [`ClientListener`]: the server side of [`Remote`], for a node or for all groups of a host. Limits connections, requests, memory and
 //!   time. `docs/wire-format.md` specifies the protocol.
+//! * [`Incoming`] and [`Dialer`]: replace TCP by any byte stream, with [`ClientListenerConfig::serve`] and [`ClientCredentials::dialer`].
 //! * [`RestoreListener`]: receives the backup from which a node bootstraps a new cluster.
 //!
 //! # Guarantees
@@ -52,7 +53,7 @@ pub use client::tls::ClientTls;
 #[doc(hidden)]
 #[allow(deprecated, reason = "released names")]
 pub use compat::{ClientOptions, ClientPort, ClientPortOptions};
-pub use credentials::Secret;
+pub use credentials::{ByteStream, Dialer, Incoming, IncomingSender, Secret};
 pub use protocol::groups::GroupStatus;
 pub use protocol::keepalive::enable_keepalive;
 pub use protocol::message::{Reply, Request};

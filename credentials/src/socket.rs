@@ -1,22 +1,24 @@
-//! [`Socket`]: a TCP connection with or without TLS.
+//! [`Socket`]: a connection with or without TLS.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf, split};
 use tokio::net::TcpStream;
 #[cfg(feature = "tls")]
 use tokio_rustls::TlsStream;
 
-/// A TCP connection with or without TLS.
+use crate::byte_stream::ByteStream;
+
+/// A connection with or without TLS.
 #[derive(Debug)]
-pub enum Socket {
+pub enum Socket<S = TcpStream> {
     /// A plaintext connection.
-    Plain(TcpStream),
+    Plain(S),
     /// A TLS connection.
     #[cfg(feature = "tls")]
-    Tls(Box<TlsStream<TcpStream>>),
+    Tls(Box<TlsStream<S>>),
 }
 
 /// The read half of a [`Socket`].
@@ -27,6 +29,13 @@ pub type Writer = Box<dyn AsyncWrite + Send + Unpin>;
 impl Socket {
     /// Returns the underlying TCP stream.
     pub fn tcp(&self) -> &TcpStream {
+        self.get_ref()
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Socket<S> {
+    /// Returns the underlying stream.
+    pub fn get_ref(&self) -> &S {
         match self {
             Self::Plain(stream) => stream,
             #[cfg(feature = "tls")]
@@ -37,17 +46,21 @@ impl Socket {
     /// Splits the socket into a read half and a write half, which separate tasks can own.
     pub fn into_split(self) -> (Reader, Writer) {
         match self {
-            Self::Plain(stream) => {
-                let (reader, writer) = stream.into_split();
-                (Box::new(reader), Box::new(writer))
-            }
+            // The halves of a TCP stream need no lock.
+            Self::Plain(stream) => match ByteStream::new(stream).into_tcp() {
+                Ok(stream) => boxed(stream.into_split()),
+                Err(stream) => boxed(split(stream)),
+            },
             #[cfg(feature = "tls")]
-            Self::Tls(stream) => {
-                let (reader, writer) = tokio::io::split(stream);
-                (Box::new(reader), Box::new(writer))
-            }
+            Self::Tls(stream) => boxed(split(stream)),
         }
     }
+}
+
+fn boxed(
+    (reader, writer): (impl AsyncRead + Send + Unpin + 'static, impl AsyncWrite + Send + Unpin + 'static),
+) -> (Reader, Writer) {
+    (Box::new(reader), Box::new(writer))
 }
 
 /// Evaluates `$call` on the stream of either `Socket` variant.
@@ -61,7 +74,7 @@ macro_rules! on_either {
     };
 }
 
-impl AsyncRead for Socket {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Socket<S> {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -71,7 +84,7 @@ impl AsyncRead for Socket {
     }
 }
 
-impl AsyncWrite for Socket {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         on_either!(self.get_mut(), stream => Pin::new(stream).poll_write(cx, bytes))
     }

@@ -10,6 +10,8 @@ mod cluster;
 mod encrypted;
 mod exactly_once;
 mod listeners;
+#[cfg(all(unix, feature = "tcp"))]
+mod streams;
 
 fn run(test: impl AsyncFnOnce()) {
     tests::in_time(240 + exactly_once::duration().as_secs(), test());
@@ -41,5 +43,22 @@ tests::on_every_engine! { tests::mount:
         silent_unauthenticated_connections_block_no_client,
         client_awaiting_response_is_not_idle,
         member_errors_reach_client,
+    }
+}
+
+#[cfg(all(unix, feature = "tcp"))]
+mod on_streams {
+    use super::*;
+
+    tests::on_every_engine! { tests::mount:
+        streams {
+            member_is_added_and_moved_by_url needs MembershipChange,
+            hosts_serve_groups_on_in_memory_streams,
+            backup_and_restore_work_on_in_memory_streams,
+            unix_socket_admits_only_secret_and_tls,
+            client_retries_dialer_that_fails_hangs_or_panics,
+            errors_and_end_of_incoming_disconnect_no_client,
+            silent_streams_beyond_limit_are_closed,
+        }
     }
 }

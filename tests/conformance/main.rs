@@ -6,10 +6,11 @@ mod reopenable_log;
 
 use quorate::config::{FileLogConfig, TcpConfig};
 use quorate::local::{LocalNetwork, MemoryLog};
-use quorate::transport::Secret;
+use quorate::transport::{Incoming, Secret};
 use quorate::{FileLog, NodeId, Tcp};
 use storage_file::simulated::{Faults, SimulatedDisk};
 use testkit::conformance;
+use tests::duplex_network::DuplexNetwork;
 
 /// A small segment size, so that a short test spans many segments.
 const SEGMENT_BYTES: u64 = 16 << 10;
@@ -93,6 +94,23 @@ async fn tcp() {
 async fn tcp_with_a_secret() {
     let secret = Secret::new("a secret that all members share").expect("the secret is long enough");
     conformance::transport(async || over_tcp_with(|_, tcp| tcp.with_secret(secret.clone())).await).await;
+}
+
+#[tokio::test]
+async fn tcp_on_in_memory_streams() {
+    conformance::transport(async || {
+        let network = DuplexNetwork::default();
+        let peers = [(1, "one"), (2, "two"), (3, "three")];
+        let config = TcpConfig::default().data_queue_bytes_max(24 << 20).bulk_queue_bytes_max(24 << 20);
+        peers.map(|(node, address)| {
+            let (sender, incoming) = Incoming::channel();
+            network.listen(address, move |stream| sender.send(stream));
+            Tcp::from_incoming(node, peers, incoming)
+                .with_dialer(network.dialer())
+                .with_config(config.clone())
+        })
+    })
+    .await;
 }
 
 /// Some nodes of the suite belong to another cluster, for which their certificates must be valid.

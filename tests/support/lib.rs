@@ -3,6 +3,7 @@
 
 pub mod authority;
 pub mod browser;
+pub mod duplex_network;
 pub mod engines;
 #[cfg(target_os = "linux")]
 pub mod keepalive;

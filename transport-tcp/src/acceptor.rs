@@ -1,18 +1,16 @@
 //! [`Acceptor`]: the task that accepts connections of peers.
 
 use std::collections::{HashMap, VecDeque};
-use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use consensus_api::NodeId;
-use credentials::Socket;
-use tokio::net::{TcpListener, TcpStream};
+use credentials::{ByteStream, Incoming, Socket};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tracing::{Instrument, debug};
 
+use crate::caller::Caller;
 use crate::close_reason::CloseReason;
 use crate::frame::FrameError;
 use crate::handshake::Handshake;
@@ -23,16 +21,14 @@ use crate::registry::Registry;
 
 /// The first bytes of a TLS connection.
 const TLS_PREFIX: [u8; 2] = [0x16, 0x03];
-/// Backoff after a failed accept, for example because the process has no file descriptor left.
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// An inbound connection whose handshake succeeded.
-type InboundConnection = (Socket, Handshake, Arc<PeerProcess>);
+type InboundConnection = (Socket<ByteStream>, Handshake, Arc<PeerProcess>);
 
 /// Accepts connections and owns their tasks. Dropping the acceptor aborts these tasks.
 #[derive(Debug)]
 pub(crate) struct Acceptor {
-    listener: TcpListener,
+    incoming: Incoming,
     registry: Arc<Registry>,
     handshakes: JoinSet<Option<InboundConnection>>,
     /// The handshakes in progress, oldest first.
@@ -46,12 +42,12 @@ pub(crate) struct Acceptor {
 
 impl Acceptor {
     pub(crate) fn new(
-        listener: TcpListener,
+        incoming: Incoming,
         registry: Arc<Registry>,
         removed_peers: UnboundedReceiver<NodeId>,
     ) -> Self {
         Self {
-            listener,
+            incoming,
             registry,
             handshakes: JoinSet::new(),
             pending: VecDeque::new(),
@@ -65,11 +61,12 @@ impl Acceptor {
     pub(crate) async fn run(mut self) {
         loop {
             tokio::select! {
-                accepted = self.listener.accept() => match accepted {
-                    Ok((stream, address)) => self.spawn_handshake(stream, address),
+                accepted = self.incoming.accept() => match accepted {
+                    Ok(stream) => self.spawn_handshake(stream),
                     Err(error) => {
-                        self.registry.log_listener_error("accept", &format_args!("cannot accept a connection: {error}"));
-                        sleep(ACCEPT_BACKOFF).await;
+                        // The end is reported only once, so earlier errors must not throttle it.
+                        let cause = if self.incoming.has_ended() { "ended" } else { "accept" };
+                        self.registry.log_listener_error(cause, &format_args!("cannot accept a connection: {error}"));
                     }
                 },
                 Some(finished) = self.handshakes.join_next() => {
@@ -85,7 +82,7 @@ impl Acceptor {
 
     /// Spawns the handshake of a new connection. At the limit, aborts the oldest pending handshake: a real peer finishes quickly, so the
     /// oldest connection is most likely idle.
-    fn spawn_handshake(&mut self, stream: TcpStream, address: SocketAddr) {
+    fn spawn_handshake(&mut self, stream: ByteStream) {
         self.pending.retain(|handshake| !handshake.is_finished());
         if self.pending.len() >= self.registry.config.handshakes_max
             && let Some(oldest) = self.pending.pop_front()
@@ -94,7 +91,7 @@ impl Acceptor {
             let reason = "too many connections without a handshake: the oldest is dropped each time";
             self.registry.log_listener_error("handshakes", &reason);
         }
-        let registry = Arc::clone(&self.registry);
+        let (registry, address) = (Arc::clone(&self.registry), Caller(stream.remote_addr()));
         let handshake = async move {
             accept_handshake(stream, address, &registry)
                 .await
@@ -131,11 +128,10 @@ impl Acceptor {
 
 /// Runs the TLS handshake, if any, and the protocol handshake on an accepted connection, within the handshake timeout.
 async fn accept_handshake(
-    stream: TcpStream,
-    source: SocketAddr,
+    stream: ByteStream,
+    source: Caller,
     registry: &Registry,
 ) -> Result<InboundConnection, CloseReason> {
-    stream.set_nodelay(true)?;
     let wait_max = registry.config.handshake_wait_max;
     let handshake = async {
         let mut socket = registry.security.accept(stream).await?;
@@ -146,7 +142,7 @@ async fn accept_handshake(
 }
 
 /// Logs why an incoming connection was refused.
-fn log_refusal(registry: &Registry, address: SocketAddr, close_reason: &CloseReason) {
+fn log_refusal(registry: &Registry, address: Caller, close_reason: &CloseReason) {
     let me = registry.identity.node;
     match close_reason {
         CloseReason::Refused(_) => {} // logged already

@@ -1,15 +1,12 @@
 //! [`Dialer`]: the task that maintains an outbound connection to a peer and writes the queued frames.
 
-use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use consensus_api::{Frame, Lane, NodeId, TransportEvent};
-use credentials::Socket;
+use credentials::{ByteStream, Dialer as _, SharedDialer, Socket};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::{debug, info, warn};
@@ -27,7 +24,6 @@ use crate::outbox::Outbox;
 use crate::peer_addresses::{PeerAddresses, Sources};
 use crate::rate_limit::RateLimit;
 use crate::registry::Registry;
-use crate::resolver::Resolver;
 use crate::security::refusal_from_tls_alert;
 
 /// Maintains an outbound connection to a peer: connects, runs the handshake, writes frames, and reconnects with backoff.
@@ -35,9 +31,10 @@ use crate::security::refusal_from_tls_alert;
 pub(crate) struct Dialer {
     pub(crate) registry: Arc<Registry>,
     pub(crate) peer: NodeId,
-    /// The peer's addresses (`host:port`), which may change. They are resolved again for each connection.
+    /// The peer's addresses, which may change. They are resolved again for each connection.
     pub(crate) addresses: Arc<PeerAddresses>,
-    pub(crate) resolver: Arc<dyn Resolver>,
+    /// Resolves the addresses, and opens the byte streams.
+    pub(crate) streams: SharedDialer,
     pub(crate) purpose: Purpose,
     /// The frames to send on this connection.
     pub(crate) outbox: Arc<Outbox>,
@@ -46,7 +43,7 @@ pub(crate) struct Dialer {
 }
 
 /// The dialled address, and the connection after its handshake.
-type Dialled = (Arc<str>, Socket, Handshake);
+type Dialled = (Arc<str>, Socket<ByteStream>, Handshake);
 
 /// Initial timeout per resolved address; doubles after every failed attempt. A dead address thus costs little time while the peer restarts
 /// at another address, and a slow address is still reached eventually.
@@ -159,7 +156,7 @@ impl Dialer {
         found
     }
 
-    /// Resolves `name` and dials its IP addresses in order. With several addresses, each gets at most `address_timeout` and at most an equal
+    /// Resolves `name` and dials the resolved addresses in order. With several addresses, each gets at most `address_timeout` and at most an equal
     /// share of the remaining time.
     async fn dial(
         &self,
@@ -168,7 +165,7 @@ impl Dialer {
         deadline: Instant,
     ) -> Result<Dialled, CloseReason> {
         let timed_out = || CloseReason::HandshakeTimeout { wait_max: self.registry.config.dial_wait_max };
-        let resolved = timeout_at(deadline, self.resolver.resolve(name)).await.map_err(|_| timed_out())?;
+        let resolved = timeout_at(deadline, self.streams.resolve(name)).await.map_err(|_| timed_out())?;
         let address = || name.to_string();
         let addresses = resolved.map_err(|source| CloseReason::Unresolved { address: address(), source })?;
         let mut close_reason = CloseReason::NoAddress { address: address() };
@@ -176,7 +173,7 @@ impl Dialer {
             let untried_count = (addresses.len() - tried) as u32;
             let time_share = deadline.saturating_duration_since(Instant::now()) / untried_count;
             let wait_max = if addresses.len() == 1 { time_share } else { time_share.min(address_timeout) };
-            match timeout(wait_max, self.connect_and_handshake(name, *address))
+            match timeout(wait_max, self.connect_and_handshake(name, address))
                 .await
                 .unwrap_or(Err(CloseReason::HandshakeTimeout { wait_max }))
             {
@@ -191,11 +188,12 @@ impl Dialer {
     async fn connect_and_handshake(
         &self,
         name: &str,
-        address: SocketAddr,
-    ) -> Result<(Socket, Handshake), CloseReason> {
-        let stream = connect(address).await?;
+        address: &str,
+    ) -> Result<(Socket<ByteStream>, Handshake), CloseReason> {
+        let stream = self.streams.dial(address).await?;
         let (security, identity) = (&self.registry.security, &self.registry.identity);
-        let mut socket = security.connect(stream, identity, self.peer, name).await?;
+        let mut socket =
+            security.connect(stream, identity, self.peer, self.streams.server_name(name)).await?;
         let refused = self.secret_refused.load(Ordering::Relaxed);
         let key = security.secret.as_ref().map(|secret| secret.key(refused));
         let handshake = Handshake::connect(&mut socket, &self.registry, self.peer, self.purpose, key).await;
@@ -265,19 +263,24 @@ impl Dialer {
     /// Splits the socket, and serves the connection until it fails.
     async fn serve(
         &self,
-        socket: Socket,
+        socket: Socket<ByteStream>,
         handshake: Handshake,
         process: &DialledProcess,
         pongs: watch::Sender<u64>,
     ) -> CloseReason {
+        let socket = match socket {
+            Socket::Plain(stream) => stream.into_tcp().map_err(Socket::Plain),
+            #[cfg(feature = "tls")]
+            socket @ Socket::Tls(_) => Err(socket),
+        };
         match socket {
-            Socket::Plain(mut stream) => {
+            // The halves of a TCP stream need no lock.
+            Ok(mut stream) => {
                 let (incoming, outgoing) = stream.split();
                 self.exchange(incoming, outgoing, handshake, process, pongs).await
             }
-            #[cfg(feature = "tls")]
-            Socket::Tls(stream) => {
-                let (incoming, outgoing) = tokio::io::split(stream);
+            Err(socket) => {
+                let (incoming, outgoing) = tokio::io::split(socket);
                 self.exchange(incoming, outgoing, handshake, process, pongs).await
             }
         }
@@ -319,16 +322,6 @@ impl Dialer {
             () = idle.wait_for_timeout(idle_timeout, || self.outbox.request_ping()) => CloseReason::IdleTimeout { idle_timeout },
         }
     }
-}
-
-async fn connect(to: SocketAddr) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect(to).await?;
-    // TCP self-connect: if nothing listens on the port, the OS may pick that port as the source and connect the socket to itself.
-    if stream.local_addr()? == stream.peer_addr()? {
-        return Err(io::ErrorKind::ConnectionRefused.into());
-    }
-    stream.set_nodelay(true)?;
-    Ok(stream)
 }
 
 /// Reads pongs, the only frames that an outbound connection receives, until the connection ends.

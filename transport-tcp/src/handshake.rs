@@ -1,15 +1,14 @@
 //! The handshake: a hello in each direction, or a hello and a refusal, in one round trip. With a shared secret a proof in each direction
 //! follows, in a second round trip.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use consensus_api::{Frame, Incarnation, NodeId, StoreId};
-use credentials::Socket;
-use credentials::{Key, Side};
+use credentials::{ByteStream, Key, Side, Socket};
 use tokio::io::AsyncWriteExt;
 
+use crate::caller::Caller;
 use crate::close_reason::CloseReason;
 use crate::decoder::Decoder;
 use crate::frame::{FrameEncoder, FrameError, Kind};
@@ -33,7 +32,7 @@ pub(crate) struct Handshake {
 impl Handshake {
     /// Runs the dialling side of the handshake. `key` proves the shared secret, if a secret is configured.
     pub(crate) async fn connect(
-        socket: &mut Socket,
+        socket: &mut Socket<ByteStream>,
         registry: &Registry,
         peer: NodeId,
         purpose: Purpose,
@@ -64,8 +63,8 @@ impl Handshake {
 
     /// Runs the accepting side of the handshake, and also returns the peer's process. A refusal is sent to the peer and reported to the node.
     pub(crate) async fn accept(
-        socket: &mut Socket,
-        source: SocketAddr,
+        socket: &mut Socket<ByteStream>,
+        source: Caller,
         registry: &Registry,
     ) -> Result<(Self, Arc<PeerProcess>), CloseReason> {
         let mut peer_io = HandshakeIo::new(socket);
@@ -95,7 +94,7 @@ impl Handshake {
         registry: &Registry,
         received: &Bytes,
         peer_hello: &Hello,
-        source: SocketAddr,
+        source: Caller,
     ) -> Result<(Agreement, Arc<PeerProcess>), CloseReason> {
         let (me, peer) = (registry.identity.node, peer_hello.from);
         registry.security.check_caller(peer_io.socket, &registry.identity, peer)?;
@@ -123,13 +122,13 @@ impl Handshake {
 
 /// One side of a handshake in progress.
 struct HandshakeIo<'a> {
-    socket: &'a mut Socket,
+    socket: &'a mut Socket<ByteStream>,
     encoder: FrameEncoder,
     decoder: Decoder,
 }
 
 impl<'a> HandshakeIo<'a> {
-    fn new(socket: &'a mut Socket) -> Self {
+    fn new(socket: &'a mut Socket<ByteStream>) -> Self {
         Self { socket, encoder: FrameEncoder::new(), decoder: Decoder::new(HANDSHAKE_BYTES_MAX) }
     }
 

@@ -22,6 +22,9 @@
 //! # Ok(()) }
 //! ```
 //!
+//! **Other streams.** [`Tcp::from_incoming`] and [`Tcp::with_dialer`] run the same protocol on any byte stream, such as a Unix socket or
+//! an upgraded connection of the service's HTTP server.
+//!
 //! **Connections.** Each node dials every other node and sends on the connection that it dialled. Only the handshake response and pongs
 //! come back on that connection. So there is 1 connection per direction for the control and data lanes, with priority for control. A second
 //! connection, dialled on demand, carries the bulk lane, so that snapshots do not delay the other lanes.
@@ -56,12 +59,13 @@
 //!
 //! * Encodings: `frame`, `hello`; reading: `decoder`; writing: `batch`.
 //! * Tasks: `dialer` (1 per outbound connection), `acceptor` (1), `reader` (1 per inbound connection).
-//! * Between node and tasks: `outbox`, `inbox`. Shared state: `registry`. Peers and their addresses: `links`, `peer_addresses`, `resolver`.
-//! * Admission: `handshake`, `peer_processes`, `refusal`, `security`, `tls`. Rate limiting of log lines: `log_throttle`.
+//! * Between node and tasks: `outbox`, `inbox`. Shared state: `registry`. Peers and their addresses: `links`, `peer_addresses`.
+//! * Admission: `handshake`, `peer_processes`, `refusal`, `security`, `tls`. Rate limiting of log lines: `log_throttle`, `caller`.
 
 mod acceptor;
 mod backoff;
 mod batch;
+mod caller;
 mod close_reason;
 mod compat;
 mod config;
@@ -86,7 +90,6 @@ mod rate_limit;
 mod reader;
 mod refusal;
 mod registry;
-mod resolver;
 mod security;
 mod tcp;
 #[cfg(feature = "tls")]
@@ -96,9 +99,8 @@ mod tls;
 #[allow(deprecated, reason = "a released name")]
 pub use compat::Options;
 pub use config::TcpConfig;
-pub use credentials::Secret;
+pub use credentials::{ByteStream, Dialer, Incoming, IncomingSender, Resolver, Secret};
 pub use peers::Peers;
-pub use resolver::Resolver;
 pub use tcp::{Listener, Tcp};
 #[cfg(feature = "tls")]
 pub use tls::Tls;

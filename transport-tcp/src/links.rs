@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use consensus_api::{Frame, Lane, NodeId, PeerConnection, PeerRefusal, PeerRefusalKind, SendError, StoreId};
+use credentials::SharedDialer;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::task::{AbortHandle, JoinSet};
@@ -16,14 +17,13 @@ use crate::outbox::Outbox;
 use crate::peer_addresses::PeerAddresses;
 use crate::peers::Peers;
 use crate::registry::Registry;
-use crate::resolver::Resolver;
 
 /// The outboxes and dialer tasks of all peers. Dropping `Links` aborts all tasks of the transport.
 #[derive(Debug)]
 pub(crate) struct Links {
     registry: Arc<Registry>,
     runtime: Handle,
-    resolver: Arc<dyn Resolver>,
+    dialer: SharedDialer,
     by_peer: BTreeMap<NodeId, Link>,
     /// The addresses that this node was configured with.
     configured_peers: Peers,
@@ -47,12 +47,12 @@ impl Links {
     pub(crate) fn new(
         registry: Arc<Registry>,
         runtime: Handle,
-        resolver: Arc<dyn Resolver>,
+        dialer: SharedDialer,
         peers: &Peers,
         removed_peers: UnboundedSender<NodeId>,
     ) -> Self {
         let (by_peer, tasks, configured_peers) = (BTreeMap::new(), JoinSet::new(), peers.clone());
-        let mut links = Self { registry, runtime, resolver, by_peer, configured_peers, removed_peers, tasks };
+        let mut links = Self { registry, runtime, dialer, by_peer, configured_peers, removed_peers, tasks };
         peers.iter().for_each(|(peer, address)| links.add(peer, PeerAddresses::configured(address)));
         links
     }
@@ -92,7 +92,7 @@ impl Links {
                 registry: Arc::clone(&self.registry),
                 peer,
                 addresses: Arc::clone(&addresses),
-                resolver: Arc::clone(&self.resolver),
+                streams: self.dialer.clone(),
                 purpose,
                 outbox: Arc::clone(outbox),
                 secret_refused: AtomicBool::new(false),

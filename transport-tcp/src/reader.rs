@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{Frame, NodeId};
-use credentials::Socket;
+use credentials::{ByteStream, Socket};
 use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 use tracing::debug;
@@ -24,7 +24,7 @@ use crate::registry::Registry;
 #[derive(Debug)]
 pub(crate) struct Reader {
     registry: Arc<Registry>,
-    socket: Socket,
+    socket: Socket<ByteStream>,
     peer: NodeId,
     process: Arc<PeerProcess>,
     encoder: FrameEncoder,
@@ -38,7 +38,7 @@ pub(crate) struct Reader {
 impl Reader {
     /// Creates the reader, and revokes the peer's previous connection for the same purpose.
     pub(crate) fn new(
-        socket: Socket,
+        socket: Socket<ByteStream>,
         handshake: Handshake,
         process: Arc<PeerProcess>,
         registry: &Arc<Registry>,

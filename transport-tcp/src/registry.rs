@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Display;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use consensus_api::{Identity, Incarnation, NodeId, PeerRefusal, StoreId, Transpo
 use tokio::sync::watch;
 use tracing::{debug, warn};
 
+use crate::caller::Caller;
 use crate::config::TcpConfig;
 use crate::dialled_process::DialledProcess;
 use crate::frame::MESSAGE_BYTES_MAX;
@@ -35,7 +36,7 @@ pub(crate) struct Registry {
     pub(crate) config: TcpConfig,
     pub(crate) security: Security,
     pub(crate) inbox: Arc<Inbox>,
-    /// The port that this node listens on.
+    /// The TCP port that this node listens on, or 0.
     port: u16,
     state: Mutex<State>,
 }
@@ -50,7 +51,7 @@ struct State {
     /// Refusals of nodes that are not peers, by reason.
     refusals_of_others: LogThrottle<(NodeId, u8)>,
     /// Inbound connections that were closed before a hello, by source address and cause.
-    callers: LogThrottle<(IpAddr, &'static str)>,
+    callers: LogThrottle<(Option<IpAddr>, &'static str)>,
     /// Problems of the listener that no single caller causes.
     listener: LogThrottle<&'static str>,
     /// Closed connections of peers, by cause.
@@ -115,11 +116,9 @@ impl Registry {
     pub(crate) async fn admit_process(
         &self,
         peer_hello: &Hello,
-        source: SocketAddr,
+        source: Caller,
     ) -> Result<Arc<PeerProcess>, Refusal> {
-        // The listening port identifies a process better than the connection's source port.
-        let port = if peer_hello.port == 0 { source.port() } else { peer_hello.port };
-        let address: Arc<str> = SocketAddr::new(source.ip().to_canonical(), port).to_string().into();
+        let address: Arc<str> = source.listening_on(peer_hello.port).to_string().into();
         match self.running_original(peer_hello).await {
             Some(original) if original.incarnation != peer_hello.incarnation => {
                 let (me, original) = (self.identity.node, Arc::clone(&original.address));
@@ -217,12 +216,7 @@ impl Registry {
     }
 
     /// Logs an inbound connection that was closed before a hello. Throttled per source address and cause.
-    pub(crate) fn log_dropped_connection(
-        &self,
-        address: SocketAddr,
-        cause: &'static str,
-        reason: &dyn Display,
-    ) {
+    pub(crate) fn log_dropped_connection(&self, address: Caller, cause: &'static str, reason: &dyn Display) {
         let report = self.state().callers.may_log((address.ip(), cause));
         if let Some(withheld) = report {
             warn!(%address, %reason, withheld, "refused a connection");
@@ -242,12 +236,7 @@ impl Registry {
     }
 
     /// Reports the refusal of an unidentified connection to the node. Throttled per source address and cause.
-    pub(crate) fn report_unidentified_refusal(
-        &self,
-        address: SocketAddr,
-        cause: &'static str,
-        reason: String,
-    ) {
+    pub(crate) fn report_unidentified_refusal(&self, address: Caller, cause: &'static str, reason: String) {
         let report = self.state().callers.may_log((address.ip(), cause));
         let Some(withheld) = report else {
             debug!(%address, reason, "still refused");

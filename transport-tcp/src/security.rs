@@ -3,8 +3,7 @@
 use std::io;
 
 use consensus_api::{Identity, NodeId, TransportError};
-use credentials::{Secret, Socket};
-use tokio::net::TcpStream;
+use credentials::{ByteStream, Secret, Socket};
 
 use crate::close_reason::CloseReason;
 use crate::hello::NONCE_BYTES;
@@ -54,36 +53,34 @@ impl Security {
         Ok(Some(nonce))
     }
 
-    /// Runs the TLS handshake on an outbound connection to `peer` at `address`, if TLS is configured.
+    /// Runs the TLS handshake on an outbound connection to `peer`, if TLS is configured. `host` is the host in the peer's address.
     pub(crate) async fn connect(
         &self,
-        stream: TcpStream,
+        stream: ByteStream,
         identity: &Identity,
         peer: NodeId,
-        address: &str,
-    ) -> Result<Socket, CloseReason> {
+        host: Option<String>,
+    ) -> Result<Socket<ByteStream>, CloseReason> {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
-            let stream = tls.connect(stream, &identity.cluster, identity.node, peer, address).await?;
+            let stream = tls.connect(stream, &identity.cluster, identity.node, peer, host).await?;
             return Ok(Socket::Tls(stream));
         }
-        let _ = (identity, peer, address);
+        let _ = (identity, peer, host);
         Ok(Socket::Plain(stream))
     }
 
     /// Runs the TLS handshake on an accepted connection, if TLS is configured. A plaintext connection is returned unchanged, so that the
     /// protocol handshake can refuse the peer with a reason.
-    pub(crate) async fn accept(&self, stream: TcpStream) -> Result<Socket, CloseReason> {
+    pub(crate) async fn accept(&self, stream: ByteStream) -> Result<Socket<ByteStream>, CloseReason> {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
-            let mut first = [0];
-            if stream.peek(&mut first).await? == 0 {
-                return Err(CloseReason::Closed);
-            }
-            if first[0] != PLAIN {
+            let mut stream = stream;
+            if stream.peek().await?.ok_or(CloseReason::Closed)? != PLAIN {
                 let accepted = tls.accept(stream).await;
                 return Ok(Socket::Tls(accepted.map_err(|error| CloseReason::Tls { error })?));
             }
+            return Ok(Socket::Plain(stream));
         }
         Ok(Socket::Plain(stream))
     }
@@ -91,7 +88,7 @@ impl Security {
     /// Checks the caller's certificate against the node id in its hello.
     pub(crate) fn check_caller(
         &self,
-        socket: &Socket,
+        socket: &Socket<ByteStream>,
         identity: &Identity,
         peer: NodeId,
     ) -> Result<(), Refusal> {

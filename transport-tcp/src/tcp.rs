@@ -12,7 +12,7 @@ use consensus_api::{
     Address, Frame, Identity, Lane, NodeId, PeerConnection, SendError, StoreId, Transport, TransportError,
     TransportEvent,
 };
-use credentials::Secret;
+use credentials::{Dialer, Incoming, Resolver, Secret, SharedDialer, TcpDialer};
 use tokio::net::{TcpListener, ToSocketAddrs};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -23,26 +23,35 @@ use crate::inbox::{Inbox, Item};
 use crate::links::Links;
 use crate::peers::Peers;
 use crate::registry::Registry;
-use crate::resolver::{Resolver, System};
 use crate::security::Security;
 #[cfg(feature = "tls")]
 use crate::tls::Tls;
 
 /// The TCP implementation of [`Transport`]. Dropping the transport aborts all its tasks and closes all its sockets.
+///
+/// [`from_incoming`](Self::from_incoming) and [`with_dialer`](Self::with_dialer) replace TCP by any other byte stream.
 #[derive(Debug)]
 pub struct Tcp {
     me: NodeId,
     config: TcpConfig,
     local_addr: SocketAddr,
     /// `None` once the transport is attached.
-    listener: Option<std::net::TcpListener>,
+    source: Option<Source>,
     security: Security,
-    /// A custom resolver, whose addresses may have any syntax. `None` for the system resolver.
-    resolver: Option<Arc<dyn Resolver>>,
+    /// A custom dialer, whose addresses may have any syntax. `None` for TCP with the system resolver.
+    dialer: Option<SharedDialer>,
     stage: Mutex<Stage>,
     inbox: Arc<Inbox>,
     /// Events taken from the inbox that the node has not polled yet.
     pending_events: VecDeque<Item>,
+}
+
+/// The source of inbound connections.
+#[derive(Debug)]
+enum Source {
+    /// A socket that is not tied to a runtime yet.
+    Unregistered(std::net::TcpListener),
+    Incoming(Incoming),
 }
 
 /// The peers before and after the transport is attached.
@@ -87,6 +96,33 @@ impl Tcp {
         Listener::new(listener, &name)
     }
 
+    /// Creates the transport of node `me` on connections that the service supplies: a bound `TcpListener` or `UnixListener` of tokio, or
+    /// any other [`Incoming`]. If `peers` includes `me`, that entry is the address at which the other nodes dial this node.
+    ///
+    /// Peers are dialled over TCP, unless [`with_dialer`](Self::with_dialer) is called.
+    pub fn from_incoming(
+        me: impl Into<NodeId>,
+        peers: impl Into<Peers>,
+        incoming: impl Into<Incoming>,
+    ) -> Self {
+        let incoming = incoming.into();
+        Self::new(me.into(), peers.into(), incoming.local_addr(), Source::Incoming(incoming))
+    }
+
+    fn new(me: NodeId, peers: Peers, local_addr: SocketAddr, source: Source) -> Self {
+        Self {
+            me,
+            config: TcpConfig::default(),
+            local_addr,
+            source: Some(source),
+            security: Security::default(),
+            dialer: None,
+            stage: Mutex::new(Stage::Bound(peers)),
+            inbox: Arc::default(),
+            pending_events: VecDeque::new(),
+        }
+    }
+
     /// Sets limits and timeouts. Without effect once attached.
     #[must_use]
     pub fn with_config(self, config: TcpConfig) -> Self {
@@ -108,13 +144,20 @@ impl Tcp {
         self
     }
 
-    /// Resolves the addresses of peers with this resolver instead of the system's. Without effect once attached.
+    /// Resolves the addresses of peers with this resolver instead of the system's. Replaces a custom dialer. Without effect once attached.
     #[must_use]
     pub fn with_resolver(self, resolver: impl Resolver) -> Self {
-        Self { resolver: Some(Arc::new(resolver)), ..self }
+        self.with_dialer(TcpDialer::with_resolver(resolver))
     }
 
-    /// Returns the address that the transport listens on.
+    /// Opens connections to peers with `dialer`, which alone interprets their addresses. Replaces a custom resolver. Without effect once
+    /// attached.
+    #[must_use]
+    pub fn with_dialer(self, dialer: impl Dialer) -> Self {
+        Self { dialer: Some(SharedDialer::new(dialer)), ..self }
+    }
+
+    /// Returns the address that the transport listens on, or `0.0.0.0:0` if its connections do not come from a TCP listener.
     pub fn local_addr(&self) -> SocketAddr {
         self.local_addr
     }
@@ -122,15 +165,18 @@ impl Tcp {
     /// Validates and normalises the address of each peer.
     fn check_peers(&self) -> Result<(), TransportError> {
         let Stage::Bound(peers) = &mut *self.stage() else { return Ok(()) };
-        if self.resolver.is_some() {
-            return Ok(());
-        }
         // This node's own address may be empty; otherwise it is advertised to peers.
         let is_own_empty_address = |peer, address: &str| peer == self.me && address.is_empty();
         for (peer, address) in
             peers.clone().iter().filter(|(peer, address)| !is_own_empty_address(*peer, address))
         {
-            let checked = address.parse::<Address>();
+            let checked = match self.dialer {
+                Some(_) => self.check_address(address).map_err(|problem| problem.0),
+                // A configured address may have port 0.
+                None => {
+                    address.parse::<Address>().map(|parsed| parsed.to_string()).map_err(|e| e.to_string())
+                }
+            };
             if peer == self.me && checked.is_err() {
                 tracing::warn!("{address:?} is no address of this node, so the others get none for it");
                 continue;
@@ -166,13 +212,17 @@ impl Transport for Tcp {
             ));
         };
         let stage = self.stage.get_mut().unwrap_or_else(PoisonError::into_inner);
-        let (Some(listener), Stage::Bound(peers)) = (self.listener.take(), &*stage) else {
+        let (Some(source), Stage::Bound(peers)) = (self.source.take(), &*stage) else {
             return Err(TransportError(format!(
                 "the transport of node {me} is attached already; bind one for each node"
             )));
         };
-        let listener = TcpListener::from_std(listener)
-            .map_err(|error| TransportError(format!("cannot listen on {}: {error}", self.local_addr)))?;
+        let incoming = match source {
+            Source::Incoming(incoming) => incoming,
+            Source::Unregistered(listener) => TcpListener::from_std(listener)
+                .map_err(|error| TransportError(format!("cannot listen on {}: {error}", self.local_addr)))?
+                .into(),
+        };
         let (config, security) = (self.config.clone(), self.security.clone());
         let registry = Arc::new(Registry::new(
             identity.clone(),
@@ -182,9 +232,9 @@ impl Transport for Tcp {
             Arc::clone(&self.inbox),
         ));
         let (removed_sender, removed_peers) = mpsc::unbounded_channel();
-        let resolver = self.resolver.clone().unwrap_or_else(|| Arc::new(System));
-        let mut links = Links::new(Arc::clone(&registry), runtime, resolver, peers, removed_sender);
-        links.spawn(Acceptor::new(listener, registry, removed_peers).run());
+        let dialer = self.dialer.clone().unwrap_or_default();
+        let mut links = Links::new(Arc::clone(&registry), runtime, dialer, peers, removed_sender);
+        links.spawn(Acceptor::new(incoming, registry, removed_peers).run());
         *stage = Stage::Attached(links);
         Ok(())
     }
@@ -222,11 +272,10 @@ impl Transport for Tcp {
 
     /// Validates and normalises an address. An empty address is valid: each member then uses its configured address for that node.
     fn check_address(&self, address: &str) -> Result<String, TransportError> {
-        if address.is_empty() || self.resolver.is_some() {
-            return Ok(address.to_owned());
+        if address.is_empty() {
+            return Ok(String::new());
         }
-        let checked = Address::to_dial(address).map_err(|problem| TransportError(problem.to_string()))?;
-        Ok(checked.to_string())
+        self.dialer.clone().unwrap_or_default().check_address(address)
     }
 
     fn advertised_address(&self) -> Option<String> {
@@ -236,8 +285,8 @@ impl Transport for Tcp {
             Stage::Attached(links) => links.configured_peers(),
         };
         let own_address = configured.address(self.me)?;
-        if self.resolver.is_some() {
-            return Some(own_address.to_owned());
+        if self.dialer.is_some() {
+            return self.check_address(own_address).ok().filter(|address| !address.is_empty());
         }
         let others = configured.iter().filter(|(peer, _)| *peer != self.me).map(|(_, address)| address);
         listen_address::advertised(own_address, others)
@@ -299,16 +348,6 @@ impl Listener {
 
     /// Creates the transport of node `me`. If `peers` includes `me`, that entry is the address at which the other nodes dial this node.
     pub fn with_peers(self, me: impl Into<NodeId>, peers: impl Into<Peers>) -> Tcp {
-        Tcp {
-            me: me.into(),
-            config: TcpConfig::default(),
-            local_addr: self.local_addr,
-            listener: Some(self.listener),
-            security: Security::default(),
-            resolver: None,
-            stage: Mutex::new(Stage::Bound(peers.into())),
-            inbox: Arc::default(),
-            pending_events: VecDeque::new(),
-        }
+        Tcp::new(me.into(), peers.into(), self.local_addr, Source::Unregistered(self.listener))
     }
 }

@@ -1,19 +1,19 @@
 //! [`Tls`]: encryption, and authentication of nodes by certificates.
 
 use std::io;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use consensus_api::{Address, ClusterName, NodeId, TransportError};
+use consensus_api::{ClusterName, NodeId, TransportError};
+use credentials::ByteStream;
 use credentials::tls::{self, Certificate};
-use tokio::net::TcpStream;
 use tokio_rustls::rustls::client::verify_server_name;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::{self, ClientConfig, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
+use crate::caller::Caller;
 use crate::close_reason::CloseReason;
 use crate::refusal::Refusal;
 
@@ -156,13 +156,13 @@ impl Tls {
     /// Runs the TLS handshake on an outbound connection. The peer's certificate must name the dialled node or host.
     pub(crate) async fn connect(
         &self,
-        stream: TcpStream,
+        stream: ByteStream,
         cluster: &ClusterName,
         me: NodeId,
         peer: NodeId,
-        address: &str,
-    ) -> Result<Box<TlsStream<TcpStream>>, CloseReason> {
-        let name = if self.names_hosts { host_name(address) } else { server_name(cluster, peer) };
+        host: Option<String>,
+    ) -> Result<Box<TlsStream<ByteStream>>, CloseReason> {
+        let name = if self.names_hosts { host_name(host, peer) } else { server_name(cluster, peer) };
         let name = name.map_err(|problem| Refusal::Encryption { problem })?;
         let client = Arc::clone(&self.shared().configs.client);
         match TlsConnector::from(client).connect(name, stream).await {
@@ -186,7 +186,7 @@ impl Tls {
 
     /// Runs the TLS handshake on an accepted connection. The peer must present a certificate of the cluster. [`check_peer`] checks the name
     /// once the hello has identified the node.
-    pub(crate) async fn accept(&self, stream: TcpStream) -> Result<Box<TlsStream<TcpStream>>, io::Error> {
+    pub(crate) async fn accept(&self, stream: ByteStream) -> Result<Box<TlsStream<ByteStream>>, io::Error> {
         let server = Arc::clone(&self.shared().configs.server);
         Ok(Box::new(TlsAcceptor::from(server).accept(stream).await?.into()))
     }
@@ -198,14 +198,14 @@ impl Tls {
 }
 
 /// Returns whether ALPN negotiated this transport's protocol.
-fn uses_our_protocol(stream: &TlsStream<TcpStream>) -> bool {
+fn uses_our_protocol(stream: &TlsStream<ByteStream>) -> bool {
     stream.get_ref().1.alpn_protocol() == Some(APPLICATION)
 }
 
 /// Checks the ALPN protocol and, if certificates name nodes, that the peer's certificate names `peer`.
 pub(crate) fn check_peer(
     tls: &Tls,
-    stream: &TlsStream<TcpStream>,
+    stream: &TlsStream<ByteStream>,
     cluster: &ClusterName,
     me: NodeId,
     peer: NodeId,
@@ -241,7 +241,7 @@ pub(crate) fn refusal_in(error: &io::Error, me: NodeId, peer: NodeId) -> Option<
 }
 
 /// Returns the operator message for a failed inbound TLS handshake, or `None` if the error is not about certificates.
-pub(crate) fn failure_message(error: &io::Error, me: NodeId, address: SocketAddr) -> Option<String> {
+pub(crate) fn failure_message(error: &io::Error, me: NodeId, address: Caller) -> Option<String> {
     match error.get_ref()?.downcast_ref::<rustls::Error>()? {
         rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented => {
             let remedy = "the caller must present a certificate that the cluster's authority has signed";
@@ -264,10 +264,12 @@ fn server_name(cluster: &ClusterName, node: NodeId) -> Result<ServerName<'static
     })
 }
 
-fn host_name(address: &str) -> Result<ServerName<'static>, String> {
-    let address = address.parse::<Address>().map_err(|error| error.to_string())?;
-    let name = address.ip().map_or_else(|| address.host().to_owned().try_into(), |ip| Ok(ip.into()));
-    name.map_err(|_| format!("no certificate can be for {address}; use a host name or an IP address"))
+fn host_name(host: Option<String>, peer: NodeId) -> Result<ServerName<'static>, String> {
+    host.and_then(|host| host.try_into().ok()).ok_or_else(|| {
+        format!(
+            "no certificate can be for the address of node {peer}; use a host name or an IP address, or certificates that name nodes"
+        )
+    })
 }
 
 impl Files {

@@ -60,7 +60,7 @@ impl AdminClient {
         Self::with_credentials(cluster, addresses, credentials)
     }
 
-    /// Creates a client like [`remote`](Self::remote), with a secret, with TLS, or with both.
+    /// Creates a client like [`remote`](Self::remote), with a secret, TLS or a [custom dialer](ClientCredentials::dialer).
     pub fn with_credentials(
         cluster: impl Into<String>,
         addresses: impl IntoIterator<Item = impl Into<String>>,

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use consensus_api::Error;
-use credentials::{Reader, Socket, Writer};
+use credentials::{ByteStream, Reader, Socket, Writer};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
@@ -47,7 +47,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(crate) fn new(address: String, socket: Socket) -> Self {
+    pub(crate) fn new(address: String, socket: Socket<ByteStream>) -> Self {
         let (reader, writer) = socket.into_split();
         let (frames, queue) = mpsc::channel(QUEUE_MAX);
         let replies = Mutex::new(Some(BTreeMap::new()));

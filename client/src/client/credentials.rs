@@ -1,13 +1,12 @@
-//! [`ClientCredentials`]: the secret and the TLS settings of a client.
+//! [`ClientCredentials`]: the secret, the TLS settings and the dialer of a client.
 
-use consensus_api::Address;
-use credentials::{Secret, Socket};
-use tokio::net::TcpStream;
+use credentials::{ByteStream, Dialer, Secret, SharedDialer, Socket};
 
 #[cfg(feature = "tls")]
 use crate::client::tls::ClientTls;
 
 /// The credentials with which a client authenticates itself and the members: a secret, TLS, or both. The default has neither.
+/// The credentials also hold the client's [dialer](Self::dialer).
 ///
 /// ```no_run
 /// use quorate_client::{ClientCredentials, Remote, Secret};
@@ -20,6 +19,7 @@ use crate::client::tls::ClientTls;
 #[derive(Clone, Default, Debug)]
 pub struct ClientCredentials {
     pub(crate) secret: Option<Secret>,
+    pub(crate) dialer: SharedDialer,
     /// See [`for_admin`](Self::for_admin).
     pub(crate) is_admin: bool,
     #[cfg(feature = "tls")]
@@ -40,6 +40,12 @@ impl ClientCredentials {
         Self { tls: Some(tls), ..self }
     }
 
+    /// Opens connections with `dialer` instead of TCP. The dialer alone interprets the members' addresses.
+    #[must_use]
+    pub fn dialer(self, dialer: impl Dialer) -> Self {
+        Self { dialer: SharedDialer::new(dialer), ..self }
+    }
+
     /// Selects the handshake that allows an empty cluster name. Members of version 0.1.0 do not support that handshake.
     pub(crate) fn for_admin(self) -> Self {
         Self { is_admin: true, ..self }
@@ -47,10 +53,14 @@ impl ClientCredentials {
 
     /// Runs the TLS handshake with the member at `address`, if TLS is configured. The error is a message for the user.
     #[cfg_attr(not(feature = "tls"), allow(clippy::unused_async, reason = "with TLS there is more to do"))]
-    pub(crate) async fn secure(&self, stream: TcpStream, address: &Address) -> Result<Socket, String> {
+    pub(crate) async fn secure(
+        &self,
+        stream: ByteStream,
+        address: &str,
+    ) -> Result<Socket<ByteStream>, String> {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
-            return tls.handshake(stream, address).await;
+            return tls.handshake(stream, self.dialer.server_name(address)).await;
         }
         let _ = address;
         Ok(Socket::Plain(stream))

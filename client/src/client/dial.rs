@@ -1,18 +1,16 @@
 //! Resolves a member's address, connects, and runs the handshake.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
-use consensus_api::{Address, GroupId};
-use credentials::Socket;
+use consensus_api::GroupId;
+use credentials::{ByteStream, Dialer, Socket};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::client::credentials::ClientCredentials;
 use crate::client::handshake::client_handshake;
-use crate::protocol::keepalive::enable_keepalive;
+use crate::protocol::keepalive::enable_keepalive_if_tcp;
 
 const NO_RESPONSE: &str = "it does not answer";
 /// Delay before the next address is tried in parallel: the connection attempt delay of RFC 8305.
@@ -20,37 +18,40 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// The member to connect to, and the client's credentials.
 struct Target<'a> {
-    address: Address,
+    address: &'a str,
     cluster: &'a str,
     group: GroupId,
     credentials: &'a ClientCredentials,
 }
 
-/// Connects to the member at `address` (`host:port`) within `connect_timeout`. The error is a message for the user.
+/// Connects to the member at `address` within `connect_timeout`. The error is a message for the user.
 pub(crate) async fn dial(
     address: &str,
     cluster: &str,
     group: GroupId,
     credentials: &ClientCredentials,
     connect_timeout: Duration,
-) -> Result<Socket, String> {
+) -> Result<Socket<ByteStream>, String> {
     let deadline = Instant::now() + connect_timeout;
-    let address = Address::to_dial(address).map_err(|problem| problem.to_string())?;
-    let resolved = timeout(connect_timeout, lookup_host(address.to_string())).await;
+    let address = &credentials.dialer.check_address(address).map_err(|problem| problem.0)?;
+    let resolved = timeout(connect_timeout, credentials.dialer.resolve(address)).await;
     let resolved = resolved.map_err(|_| "its name is not resolved")?.map_err(|error| error.to_string())?;
-    let resolved: Vec<_> = resolved.collect();
     Target { address, cluster, group, credentials }.connect_first(&resolved, deadline).await
 }
 
 impl Target<'_> {
     /// Returns the first connection whose handshake succeeds. Attempts are staggered and overlap (Happy Eyeballs, RFC 8305), so a dead
     /// address neither hides later addresses nor adds much latency.
-    async fn connect_first(&self, addresses: &[SocketAddr], deadline: Instant) -> Result<Socket, String> {
+    async fn connect_first(
+        &self,
+        addresses: &[String],
+        deadline: Instant,
+    ) -> Result<Socket<ByteStream>, String> {
         let (mut untried, mut handshakes) = (addresses.iter(), FuturesUnordered::new());
         let mut problem =
             (if addresses.is_empty() { "its name has no address" } else { NO_RESPONSE }).to_owned();
         loop {
-            handshakes.extend(untried.next().map(|address| self.run_handshake(*address)));
+            handshakes.extend(untried.next().map(|address| self.run_handshake(address)));
             let until =
                 if untried.len() == 0 { deadline } else { deadline.min(Instant::now() + ATTEMPT_DELAY) };
             match timeout_at(until, handshakes.next()).await {
@@ -62,11 +63,10 @@ impl Target<'_> {
         }
     }
 
-    async fn run_handshake(&self, address: SocketAddr) -> Result<Socket, String> {
-        let stream = TcpStream::connect(address).await.map_err(|error| error.to_string())?;
-        let _ = stream.set_nodelay(true);
-        enable_keepalive(&stream);
-        let mut socket = self.credentials.secure(stream, &self.address).await?;
+    async fn run_handshake(&self, address: &str) -> Result<Socket<ByteStream>, String> {
+        let stream = self.credentials.dialer.dial(address).await.map_err(|error| error.to_string())?;
+        enable_keepalive_if_tcp(&stream);
+        let mut socket = self.credentials.secure(stream, self.address).await?;
         client_handshake(&mut socket, self.cluster, self.group, self.credentials).await?;
         Ok(socket)
     }
@@ -85,7 +85,7 @@ mod tests {
     async fn dead_address_does_not_hide_live_address() {
         // The OS accepts connections on both listeners, but only the second completes the handshake.
         let [dead, live] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let addresses = [&dead, &live].map(|listener| listener.local_addr().unwrap());
+        let addresses = [&dead, &live].map(|listener| listener.local_addr().unwrap().to_string());
         live.set_nonblocking(true).unwrap();
         let live = tokio::net::TcpListener::from_std(live).unwrap();
         let handshake = tokio::spawn(async move {
@@ -98,7 +98,7 @@ mod tests {
         let deadline = Instant::now() + Duration::from_secs(3600);
         let credentials = ClientCredentials::default();
         let target = Target {
-            address: addresses[0].into(),
+            address: &addresses[0],
             cluster: "counters",
             group: GroupId::ZERO,
             credentials: &credentials,
@@ -106,7 +106,7 @@ mod tests {
         let socket = target.connect_first(&addresses, deadline);
         let socket =
             timeout(Duration::from_secs(10), socket).await.expect("the live address is tried early").unwrap();
-        assert!(matches!(socket, Socket::Plain(stream) if stream.peer_addr().unwrap() == addresses[1]));
+        assert_eq!(socket.get_ref().remote_addr().unwrap().to_string(), addresses[1]);
         handshake.await.unwrap();
     }
 }

@@ -3,7 +3,7 @@
 use std::io;
 
 use consensus_api::GroupId;
-use credentials::{PROOF_BYTES, Side, Socket};
+use credentials::{ByteStream, PROOF_BYTES, Side, Socket};
 use tokio::io::AsyncReadExt;
 
 use crate::client::credentials::ClientCredentials;
@@ -23,7 +23,7 @@ pub(crate) const UNPROVEN: &str =
 
 /// Runs the client side of the handshake. The error states why the client was not admitted.
 pub(crate) async fn client_handshake(
-    stream: &mut Socket,
+    stream: &mut Socket<ByteStream>,
     cluster: &str,
     group: GroupId,
     credentials: &ClientCredentials,
@@ -70,7 +70,7 @@ pub(crate) async fn client_handshake(
 }
 
 /// Reads whether the member admits this client.
-async fn read_admission(stream: &mut Socket) -> Result<(), String> {
+async fn read_admission(stream: &mut Socket<ByteStream>) -> Result<(), String> {
     match stream.read_u8().await.map_err(describe)? {
         WELCOME => Ok(()),
         REFUSED => Err(refusal(stream).await.map_err(describe)?),
@@ -79,7 +79,7 @@ async fn read_admission(stream: &mut Socket) -> Result<(), String> {
 }
 
 /// Sends a handshake message. Ignores write errors: the next read detects a closed connection, and returns the member's reason if any.
-async fn send(stream: &mut Socket, bytes: &[u8]) {
+async fn send(stream: &mut Socket<ByteStream>, bytes: &[u8]) {
     let _ = write_flushed(stream, bytes).await;
 }
 
@@ -94,7 +94,7 @@ fn describe(error: io::Error) -> String {
 }
 
 /// Reads the reason that follows the tag `REFUSED`.
-async fn refusal(stream: &mut Socket) -> io::Result<String> {
+async fn refusal(stream: &mut Socket<ByteStream>) -> io::Result<String> {
     let len = stream.read_u16_le().await?;
     let mut reason = vec![0; usize::from(len)];
     stream.read_exact(&mut reason).await?;

@@ -1,11 +1,11 @@
-//! [`Remote`]: the endpoint of a member over TCP.
+//! [`Remote`]: the endpoint of a member in another process.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use consensus_api::{Address, AddressError, Error, GroupId, NodeId};
-use credentials::{Secret, Socket};
+use consensus_api::{Error, GroupId, NodeId};
+use credentials::{ByteStream, Dialer, Secret, Socket};
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
 use crate::client::connection::Connection;
@@ -17,7 +17,8 @@ use crate::protocol::keepalive::disable_user_timeout;
 use crate::protocol::message::{Reply, Request};
 use crate::protocol::wire::Call;
 
-/// The [`Endpoint`] of a member's client listener over TCP. Connects on the first request, and reconnects after the connection has ended.
+/// The [`Endpoint`] of a member's client listener, over TCP or a [custom dialer](ClientCredentials::dialer). Connects on the first
+/// request, and reconnects after the connection has ended.
 ///
 /// After a slow failed attempt to connect, the member counts as unresponsive. Requests then fail at once, and the endpoint reconnects in
 /// the background until the member responds.
@@ -29,7 +30,7 @@ pub struct Remote {
     /// The member's last explanation of a missing leader.
     no_leader: Mutex<Option<String>>,
     /// Set if no member of the list has a valid address, so that requests are refused at once instead of retried.
-    address_error: Option<AddressError>,
+    address_error: Option<String>,
 }
 
 /// The state shared by requests and the task that connects.
@@ -63,7 +64,7 @@ impl Remote {
         Self::with_credentials(cluster, address, secret)
     }
 
-    /// Creates an endpoint like [`new`](Self::new), with a secret, with TLS, or with both.
+    /// Creates an endpoint like [`new`](Self::new), with a secret, TLS or a [custom dialer](ClientCredentials::dialer).
     pub fn with_credentials(
         cluster: impl Into<String>,
         address: impl Into<String>,
@@ -136,7 +137,7 @@ impl Remote {
         Self::members_with_credentials(cluster, members, secret)
     }
 
-    /// Returns endpoints like [`members`](Self::members), with a secret, with TLS, or with both.
+    /// Returns endpoints like [`members`](Self::members), with a secret, TLS or a [custom dialer](ClientCredentials::dialer).
     pub fn members_with_credentials(
         cluster: impl Into<String>,
         members: impl IntoIterator<Item = (impl Into<NodeId>, impl Into<String>)>,
@@ -155,9 +156,15 @@ impl Remote {
         let (cluster, group, credentials) = (cluster.into(), group.into(), credentials.into());
         let members: Vec<(NodeId, String)> =
             members.into_iter().map(|(member, address)| (member.into(), address.into())).collect();
-        let are_all_invalid = members.iter().all(|(_, address)| Address::to_dial(address).is_err());
+        let are_all_invalid =
+            members.iter().all(|(_, address)| credentials.dialer.check_address(address).is_err());
         members.into_iter().map(move |(member, address)| -> (_, Arc<dyn Endpoint>) {
-            let address_error = Address::to_dial(&address).err().filter(|_| are_all_invalid);
+            let address_error = credentials
+                .dialer
+                .check_address(&address)
+                .err()
+                .filter(|_| are_all_invalid)
+                .map(|error| error.0);
             let remote =
                 Self::from_parts(cluster.clone(), group, address, credentials.clone(), CONNECT_TIMEOUT);
             (member, Arc::new(Self { address_error, ..remote }))
@@ -191,18 +198,18 @@ impl Remote {
     }
 
     /// Opens a dedicated connection for a long transfer, during which the member may stop reading.
-    pub(crate) async fn dial(&self) -> Result<Socket, Error> {
+    pub(crate) async fn dial(&self) -> Result<Socket<ByteStream>, Error> {
         let RemoteInner { address, cluster, group, credentials, connect_timeout, .. } = &*self.inner;
         let dialled = dial(address, cluster, *group, credentials, *connect_timeout).await;
         let socket = dialled.map_err(|problem| self.inner.unreachable(&problem))?;
-        disable_user_timeout(socket.tcp());
+        disable_user_timeout(socket.get_ref());
         Ok(socket)
     }
 
     /// Sends a request or an admin call and waits for the reply.
     pub(crate) async fn call(&self, call: &Call) -> Result<Reply, Error> {
         if let Some(problem) = &self.address_error {
-            return Err(Error::Refused { reason: problem.to_string() });
+            return Err(Error::Refused { reason: problem.clone() });
         }
         // After a connection failure, the member's last explanation of a missing leader is out of date.
         let clear_reason = |error| {

@@ -126,17 +126,18 @@ impl ClientTls {
         stream: TcpStream,
         address: &Address,
     ) -> Result<impl AsyncRead + AsyncWrite + Send + Unpin + use<>, TransportError> {
-        self.handshake(stream, address).await.map_err(TransportError)
+        let host = address.ip().map_or_else(|| address.host().to_owned(), |ip| ip.to_string());
+        self.handshake(stream, Some(host)).await.map_err(TransportError)
     }
 
-    /// Runs the TLS handshake with the member at `address`. The error is a message for the user.
-    pub(crate) async fn handshake(&self, stream: TcpStream, address: &Address) -> Result<Socket, String> {
-        let name = match (&self.name, address.ip()) {
-            (Some(name), _) => name.clone(),
-            (None, Some(ip)) => ip.into(),
-            (None, None) => ServerName::try_from(address.host().to_owned())
-                .map_err(|_| "no certificate can hold the name of its host; set a server name")?,
-        };
+    /// Runs the TLS handshake with a member. `host` is the host in the member's address. The error is a message for the user.
+    pub(crate) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        stream: S,
+        host: Option<String>,
+    ) -> Result<Socket<S>, String> {
+        let name = self.name.clone().or_else(|| host?.try_into().ok());
+        let name = name.ok_or("no certificate can hold the name of its host; set a server name")?;
         let config = self.files.loaded(Arc::clone);
         match TlsConnector::from(config).connect(name, stream).await {
             Ok(stream) => Ok(Socket::Tls(Box::new(stream.into()))),

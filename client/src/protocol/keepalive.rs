@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use credentials::ByteStream;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 
@@ -27,11 +28,16 @@ pub fn enable_keepalive(stream: &TcpStream) {
     let _ = socket.set_tcp_user_timeout(Some(USER_TIMEOUT));
 }
 
+/// Enables keepalive if `stream` is a TCP stream.
+pub(crate) fn enable_keepalive_if_tcp(stream: &ByteStream) {
+    stream.as_tcp().inspect(|stream| enable_keepalive(stream));
+}
+
 /// Disables `TCP_USER_TIMEOUT`, so that the peer may stop reading indefinitely. A backup may go to a slow disk or network, and the OS would
 /// treat a live peer that does not read as dead.
-pub(crate) fn disable_user_timeout(stream: &TcpStream) {
+pub(crate) fn disable_user_timeout(stream: &ByteStream) {
     #[cfg(any(target_os = "linux", target_os = "android"))]
-    let _ = SockRef::from(stream).set_tcp_user_timeout(None);
+    let _ = stream.as_tcp().map(|stream| SockRef::from(stream).set_tcp_user_timeout(None));
     #[cfg(not(any(target_os = "linux", target_os = "android")))]
     let _ = stream;
 }

@@ -2,8 +2,7 @@
 
 use std::io;
 
-use credentials::{Key, Secret, Socket};
-use tokio::net::TcpStream;
+use credentials::{ByteStream, Key, Secret, Socket};
 
 use crate::protocol::permission::Permission;
 #[cfg(feature = "tls")]
@@ -84,21 +83,24 @@ impl ClientAccess {
     /// Runs the TLS handshake on an accepted connection, if TLS is configured. A plaintext connection is returned unchanged, so that the
     /// protocol handshake can refuse the client with a reason.
     #[cfg_attr(not(feature = "tls"), allow(clippy::unused_async, reason = "with TLS there is more to do"))]
-    pub(crate) async fn secure(&self, stream: TcpStream) -> io::Result<Socket> {
+    pub(crate) async fn secure(&self, stream: ByteStream) -> io::Result<Socket<ByteStream>> {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
-            let mut first = [0];
-            stream.peek(&mut first).await?;
-            if first[0] != MAGIC[0] {
-                return tls.handshake(stream).await.map(Socket::Tls);
+            let mut stream = stream;
+            if stream.peek().await? == Some(MAGIC[0]) {
+                return Ok(Socket::Plain(stream));
             }
+            return tls.handshake(stream).await.map(Socket::Tls);
         }
         Ok(Socket::Plain(stream))
     }
 
     /// Returns the permission that the client has without a secret, or the reason for refusing the client.
     #[cfg_attr(not(feature = "tls"), allow(clippy::unnecessary_wraps, reason = "TLS may be demanded"))]
-    pub(crate) fn without_secret(&self, socket: &Socket) -> Result<Option<Permission>, &'static str> {
+    pub(crate) fn without_secret(
+        &self,
+        socket: &Socket<ByteStream>,
+    ) -> Result<Option<Permission>, &'static str> {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
             let Socket::Tls(stream) = socket else { return Err(DEMANDS_TLS) };

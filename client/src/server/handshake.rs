@@ -5,7 +5,7 @@
 use std::io;
 
 use consensus_api::GroupId;
-use credentials::{Key, PROOF_BYTES, Side, Socket};
+use credentials::{ByteStream, Key, PROOF_BYTES, Side, Socket};
 use tokio::io::AsyncReadExt;
 
 use crate::protocol::keepalive::disable_user_timeout;
@@ -27,7 +27,7 @@ const WRONG_SECRET: &str = "the client's secret is none that this member knows; 
 ///
 /// `take_permit` receives the requested group after authentication, and may refuse the client with a reason.
 pub(crate) async fn server_handshake<P>(
-    stream: &mut Socket,
+    stream: &mut Socket<ByteStream>,
     cluster: &str,
     access: &ClientAccess,
     take_permit: impl FnOnce(GroupId) -> Result<P, String>,
@@ -82,7 +82,7 @@ pub(crate) async fn server_handshake<P>(
     write_flushed(stream, &welcome).await?;
     if permission == Permission::Administer {
         // An administrator may download a backup.
-        disable_user_timeout(stream.tcp());
+        disable_user_timeout(stream.get_ref());
     }
     Ok(Some((permission, permit)))
 }
@@ -95,7 +95,7 @@ type Admitted = (Option<Permission>, Option<[u8; PROOF_BYTES]>);
 
 /// Sends a challenge, and verifies the client's proof if the client has a secret.
 async fn challenge(
-    stream: &mut Socket,
+    stream: &mut Socket<ByteStream>,
     hello: &[u8],
     access: &ClientAccess,
     without_secret: Option<Permission>,
@@ -114,7 +114,7 @@ async fn challenge(
 }
 
 /// Sends a refusal with `reason`.
-async fn refuse<T>(stream: &mut Socket, reason: &str) -> io::Result<Option<T>> {
+async fn refuse<T>(stream: &mut Socket<ByteStream>, reason: &str) -> io::Result<Option<T>> {
     let mut refusal = vec![REFUSED];
     refusal.extend_from_slice(&(reason.len() as u16).to_le_bytes());
     refusal.extend_from_slice(reason.as_bytes());
@@ -138,10 +138,10 @@ mod tests {
         Secret::new([byte; 32]).unwrap()
     }
 
-    async fn connected() -> [Socket; 2] {
+    async fn connected() -> [Socket<ByteStream>; 2] {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        [client, listener.accept().await.unwrap().0].map(Socket::Plain)
+        [client, listener.accept().await.unwrap().0].map(ByteStream::new).map(Socket::Plain)
     }
 
     /// Runs a handshake. Returns the client's result and the permission that the member grants.

@@ -1,4 +1,4 @@
-//! [`ClientListener`]: accepts clients over TCP for a node or a host, and routes each connection to the requested group.
+//! [`ClientListener`]: accepts clients for a node or a host, and routes each connection to the requested group.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,31 +8,30 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use consensus_api::{ClusterName, Error, GroupId, NodeId, Queryable};
-use credentials::Socket;
-use futures::future::BoxFuture;
+use credentials::{ByteStream, Incoming, Socket};
 use node::{Host, Node};
-use tokio::net::{TcpListener, TcpStream, ToSocketAddrs};
+use tokio::net::{TcpListener, ToSocketAddrs};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::lock::lock;
 use crate::protocol::admin_call::AdminCall;
 use crate::protocol::groups::{self, GroupStatus};
-use crate::protocol::keepalive::enable_keepalive;
 use crate::protocol::message::Reply;
 use crate::protocol::permission::Permission;
 use crate::protocol::stream::{read_frame, write_flushed};
 use crate::protocol::wire::{self, Call, NO_GROUP, OVERHEAD_BYTES};
-use crate::server::accept::accept;
+use crate::server::accept::{accept, runtime};
 use crate::server::access::ClientAccess;
 use crate::server::config::ClientListenerConfig;
 use crate::server::handshake::{FULL, server_handshake};
 use crate::server::service::{AnyHost, GroupService, Limits, Service, outgoing};
 
-/// The TCP server for the clients of a node, or of all groups of a host. Serves requests until it is dropped.
+/// The server for the clients of a node, or of all groups of a host. Serves requests until it is dropped.
 ///
-/// Open a listener with [`ClientListenerConfig::open`]. [`ClientAccess`] sets authentication and encryption. The access policy and the limits
-/// apply to all groups together. Invalid input closes the connection.
+/// Open a listener with [`ClientListenerConfig::open`] on a TCP port, or with [`ClientListenerConfig::serve`] on other connections.
+/// [`ClientAccess`] sets authentication and encryption. The access policy and the limits apply to all groups together. Invalid input
+/// closes the connection.
 pub struct ClientListener {
     address: SocketAddr,
     shared: Arc<Shared>,
@@ -75,8 +74,7 @@ impl ClientListenerConfig {
         node: Node<S, D>,
         access: ClientAccess,
     ) -> io::Result<ClientListener> {
-        self.check().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
-        ClientListener::of_node(self, address, node, access).await
+        self.serve(TcpListener::bind(address).await?, node, access)
     }
 
     /// Opens a client listener for a host. The listener serves the groups that are [added](ClientListener::add_group) to it.
@@ -89,40 +87,46 @@ impl ClientListenerConfig {
         host: &Host<D, E>,
         access: ClientAccess,
     ) -> io::Result<ClientListener> {
-        self.check().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
-        ClientListener::of_host(self, address, host.clone(), access).await
+        self.serve_host(TcpListener::bind(address).await?, host, access)
+    }
+
+    /// Opens a client listener on a node, for connections that the service supplies: a bound `TcpListener` or `UnixListener` of tokio, or
+    /// any other [`Incoming`].
+    ///
+    /// # Errors
+    /// [`InvalidInput`](io::ErrorKind::InvalidInput) if an option is out of range; another error outside a tokio runtime.
+    pub fn serve<S: Queryable, D: 'static>(
+        self,
+        incoming: impl Into<Incoming>,
+        node: Node<S, D>,
+        access: ClientAccess,
+    ) -> io::Result<ClientListener> {
+        let shared = Shared::new(node.cluster().clone(), node.id(), self, access, None)?;
+        shared.serve_group(node.clone());
+        let (address, accepting) = shared.listen(incoming.into());
+        let accepting = runtime()?.spawn(node.supervise("its client listener", accepting));
+        Ok(ClientListener { address, shared, accepting })
+    }
+
+    /// Opens a client listener like [`open_on_host`](Self::open_on_host), for connections that the service supplies.
+    ///
+    /// # Errors
+    /// The errors of [`serve`](Self::serve).
+    pub fn serve_host<D: 'static, E: 'static>(
+        self,
+        incoming: impl Into<Incoming>,
+        host: &Host<D, E>,
+        access: ClientAccess,
+    ) -> io::Result<ClientListener> {
+        let shared =
+            Shared::new(host.cluster().clone(), host.id(), self, access, Some(Arc::new(host.clone())))?;
+        let (address, accepting) = shared.listen(incoming.into());
+        Ok(ClientListener { address, shared, accepting: runtime()?.spawn(accepting) })
     }
 }
 
 impl ClientListener {
-    async fn of_node<S: Queryable, D: 'static>(
-        config: ClientListenerConfig,
-        address: impl ToSocketAddrs,
-        node: Node<S, D>,
-        access: ClientAccess,
-    ) -> io::Result<Self> {
-        let shared = Shared::new(node.cluster().clone(), node.id(), config, access, None);
-        shared.serve_group(node.clone());
-        let (address, accepting) = shared.listen(address).await?;
-        Ok(Self {
-            address,
-            shared,
-            accepting: tokio::spawn(node.supervise("its client listener", accepting)),
-        })
-    }
-
-    async fn of_host<D: 'static, E: 'static>(
-        config: ClientListenerConfig,
-        address: impl ToSocketAddrs,
-        host: Host<D, E>,
-        access: ClientAccess,
-    ) -> io::Result<Self> {
-        let shared = Shared::new(host.cluster().clone(), host.id(), config, access, Some(Arc::new(host)));
-        let (address, accepting) = shared.listen(address).await?;
-        Ok(Self { address, shared, accepting: tokio::spawn(accepting) })
-    }
-
-    /// Returns the address that the listener is bound to.
+    /// Returns the address that the listener is bound to, or `0.0.0.0:0` if its connections do not come from a TCP listener.
     pub const fn local_addr(&self) -> SocketAddr {
         self.address
     }
@@ -175,27 +179,23 @@ impl Shared {
         config: ClientListenerConfig,
         access: ClientAccess,
         host: Option<Arc<dyn AnyHost>>,
-    ) -> Arc<Self> {
+    ) -> io::Result<Arc<Self>> {
+        config.check().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
         let (clients, limits) = (Arc::default(), Arc::new(Limits::new(config)));
-        Arc::new(Self { cluster, node, access, clients, limits, served: Mutex::default(), host })
+        Ok(Arc::new(Self { cluster, node, access, clients, limits, served: Mutex::default(), host }))
     }
 
-    /// Binds `address`. Returns the bound address and the accept loop.
-    async fn listen(
-        self: &Arc<Self>,
-        address: impl ToSocketAddrs,
-    ) -> io::Result<(SocketAddr, BoxFuture<'static, ()>)> {
-        let listener = TcpListener::bind(address).await?;
-        let address = listener.local_addr()?;
-        if self.access.is_open_to(Permission::Write) && !address.ip().to_canonical().is_loopback() {
+    /// Returns the local address of `incoming`, and its accept loop.
+    fn listen(self: &Arc<Self>, incoming: Incoming) -> (SocketAddr, impl Future<Output = ()> + use<>) {
+        if self.access.is_open_to(Permission::Write) && !incoming.is_local() {
             tracing::warn!(
                 node = self.node.0,
-                "clients need neither secret nor certificate at {address}: any host that reaches it can write; set one with `ClientAccess`"
+                "clients need neither secret nor certificate at {incoming}: any host that reaches it can write; set one with `ClientAccess`"
             );
         }
         let shared = self.clone();
         let serve = move |stream, is_admitted| shared.clone().serve(stream, is_admitted);
-        Ok((address, Box::pin(accept(listener, self.limits.config.connections_max, serve))))
+        (incoming.local_addr(), accept(incoming, self.limits.config.connections_max, serve))
     }
 
     fn serve_group<S: Queryable, D: 'static>(&self, node: Node<S, D>) {
@@ -215,9 +215,7 @@ impl Shared {
     }
 
     /// Runs the handshake, and then serves the connection until it ends.
-    async fn serve(self: Arc<Self>, stream: TcpStream, is_admitted: Arc<AtomicBool>) {
-        let _ = stream.set_nodelay(true);
-        enable_keepalive(&stream);
+    async fn serve(self: Arc<Self>, stream: ByteStream, is_admitted: Arc<AtomicBool>) {
         let config = &self.limits.config;
         let take = |group| {
             let service = self.service(group)?;
@@ -242,7 +240,7 @@ impl Shared {
     }
 
     /// Serves a connection to `NO_GROUP`, which can only list the groups. Every permission allows that.
-    async fn list_groups(&self, mut socket: Socket) -> Option<()> {
+    async fn list_groups(&self, mut socket: Socket<ByteStream>) -> Option<()> {
         let Limits { config, responses, .. } = &*self.limits;
         loop {
             let contents =

@@ -13,23 +13,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{ClusterName, Engine, Error, GroupId, LogStorage, NodeId, StateMachine, StorageError};
-use credentials::{Reader, Writer};
+use credentials::{ByteStream, Incoming, Reader, Writer};
 use futures::future::{Either, select};
 use node::{BackupError, NewCluster, restore_backup};
 use tokio::io::{AsyncRead, AsyncWriteExt, DuplexStream, ReadBuf, copy, duplex, sink};
-use tokio::net::{TcpListener, TcpStream, ToSocketAddrs};
+use tokio::net::{TcpListener, ToSocketAddrs};
 use tokio::sync::{Mutex, OwnedMutexGuard, mpsc};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::protocol::admin_call::AdminCall;
-use crate::protocol::keepalive::enable_keepalive;
 use crate::protocol::message::Reply;
 use crate::protocol::permission::Permission;
 use crate::protocol::stream::{read_frame, write_flushed};
 use crate::protocol::wire::HEARTBEAT_INTERVAL;
 use crate::protocol::wire::{self, CHUNK_BYTES_MAX, Call, OVERHEAD_BYTES};
-use crate::server::accept::accept;
+use crate::server::accept::{accept, runtime};
 use crate::server::access::ClientAccess;
 use crate::server::handshake::server_handshake;
 
@@ -110,17 +109,25 @@ impl RestoreListener {
     /// # Errors
     /// The OS error, such as an address in use; or [`InvalidInput`](io::ErrorKind::InvalidInput) for an invalid cluster name.
     pub async fn open(address: impl ToSocketAddrs, cluster: &str, access: ClientAccess) -> io::Result<Self> {
+        Self::serve(TcpListener::bind(address).await?, cluster, access)
+    }
+
+    /// Listens like [`open`](Self::open), for connections that the service supplies.
+    ///
+    /// # Errors
+    /// [`InvalidInput`](io::ErrorKind::InvalidInput) for an invalid cluster name; another error outside a tokio runtime.
+    pub fn serve(incoming: impl Into<Incoming>, cluster: &str, access: ClientAccess) -> io::Result<Self> {
         let cluster = ClusterName::new(cluster).ok_or_else(|| {
             io::Error::new(
                 io::ErrorKind::InvalidInput,
                 format!("invalid cluster name {cluster:?}: use 1 to {} bytes", ClusterName::BYTES_MAX),
             )
         })?;
-        let listener = TcpListener::bind(address).await?;
-        let address = listener.local_addr()?;
-        if access.is_open_to(Permission::Administer) && !address.ip().to_canonical().is_loopback() {
+        let incoming = incoming.into();
+        let address = incoming.local_addr();
+        if access.is_open_to(Permission::Administer) && !incoming.is_local() {
             tracing::warn!(
-                "operators need neither secret nor certificate at {address}: any client that reaches it can give this node its state; set one with `ClientAccess`"
+                "operators need neither secret nor certificate at {incoming}: any client that reaches it can give this node its state; set one with `ClientAccess`"
             );
         }
         let (upload_sender, uploads) = mpsc::channel(1);
@@ -136,10 +143,15 @@ impl RestoreListener {
                 }
             }
         };
-        Ok(Self { address, cluster, uploads, accepting: tokio::spawn(accept(listener, 0, run_handshake)) })
+        Ok(Self {
+            address,
+            cluster,
+            uploads,
+            accepting: runtime()?.spawn(accept(incoming, 0, run_handshake)),
+        })
     }
 
-    /// Returns the address that the listener is bound to.
+    /// Returns the address that the listener is bound to, or `0.0.0.0:0` if its connections do not come from a TCP listener.
     pub const fn local_addr(&self) -> SocketAddr {
         self.address
     }
@@ -216,13 +228,11 @@ impl Drop for RestoreListener {
 
 /// Runs the handshake and reads the first call. Returns the connection if the call starts a restore; replies to any other call.
 async fn run_handshake(
-    stream: TcpStream,
+    stream: ByteStream,
     cluster: &ClusterName,
     access: &ClientAccess,
     is_admitted: &AtomicBool,
 ) -> Option<Upload> {
-    let _ = stream.set_nodelay(true);
-    enable_keepalive(&stream);
     let handshake = async {
         let mut socket = access.secure(stream).await.ok()?;
         let only_group_zero =

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{Error, GroupId, Membership, PeerConnection, Queryable, SessionOp};
-use credentials::{Reader, Socket, Writer};
+use credentials::{ByteStream, Reader, Socket, Writer};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use node::{Host, Node, SessionAnswer, Status};
@@ -69,7 +69,7 @@ impl<D, E> AnyHost for Host<D, E> {
 /// A type-erased [`GroupService`].
 pub(crate) trait Service: Send + Sync {
     /// Serves a connection until it ends.
-    fn serve(self: Arc<Self>, socket: Socket, permission: Permission) -> BoxFuture<'static, ()>;
+    fn serve(self: Arc<Self>, socket: Socket<ByteStream>, permission: Permission) -> BoxFuture<'static, ()>;
 
     /// Closes all connections of this service.
     fn close(&self);
@@ -105,7 +105,7 @@ impl<S: Queryable, D> GroupService<S, D> {
 }
 
 impl<S: Queryable, D: 'static> Service for GroupService<S, D> {
-    fn serve(self: Arc<Self>, socket: Socket, permission: Permission) -> BoxFuture<'static, ()> {
+    fn serve(self: Arc<Self>, socket: Socket<ByteStream>, permission: Permission) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let (reader, writer) = socket.into_split();
             let (config, mut is_closed) = (&self.limits.config, self.is_closed.subscribe());

@@ -145,12 +145,15 @@ impl ListenerTls {
         accept_tls(self.files.loaded(|loaded| loaded.http.clone()), stream).await
     }
 
-    pub(crate) async fn handshake(&self, stream: TcpStream) -> io::Result<Box<TlsStream<TcpStream>>> {
+    pub(crate) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        stream: S,
+    ) -> io::Result<Box<TlsStream<S>>> {
         accept_tls(self.files.loaded(|loaded| loaded.config.clone()), stream).await
     }
 
     /// Returns the highest permission that the client's certificate grants.
-    pub(crate) fn permission(&self, stream: &TlsStream<TcpStream>) -> Option<Permission> {
+    pub(crate) fn permission<S>(&self, stream: &TlsStream<S>) -> Option<Permission> {
         let (certificate, intermediates) = stream.get_ref().1.peer_certificates()?.split_first()?;
         let admitted = self.files.loaded(|loaded| loaded.admitted.clone());
         let signs = |authority: &Arc<dyn ClientCertVerifier>| {
@@ -172,7 +175,10 @@ const HTTP: &[u8] = b"http/1.1";
 /// Maximum number of bytes drained from a client after a failed TLS handshake.
 const UNREAD_BYTES_MAX: u64 = 64 << 10;
 
-async fn accept_tls(config: Arc<ServerConfig>, stream: TcpStream) -> io::Result<Box<TlsStream<TcpStream>>> {
+async fn accept_tls<S: AsyncRead + AsyncWrite + Unpin>(
+    config: Arc<ServerConfig>,
+    stream: S,
+) -> io::Result<Box<TlsStream<S>>> {
     match TlsAcceptor::from(config).accept(stream).into_fallible().await {
         Ok(stream) => Ok(Box::new(stream.into())),
         Err((error, mut stream)) => {

@@ -4,16 +4,15 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use consensus_api::Address;
+use credentials::{Resolver, SystemResolver};
 use tracing::warn;
-
-use crate::resolver::{Resolver, System};
 
 /// Returns the addresses to listen on if peers dial `own_address`. `others` are the peers' addresses.
 pub(crate) async fn resolve(
     own_address: &Address,
     others: impl Iterator<Item = &str>,
 ) -> io::Result<Vec<SocketAddr>> {
-    let found = System.resolve(&own_address.to_string()).await?;
+    let found = SystemResolver.resolve(&own_address.to_string()).await?;
     let has_remote_peers =
         others.filter_map(|other| other.parse().ok()).any(|other| is_remote(&other, own_address));
     Ok(reachable(own_address, found, has_remote_peers))

@@ -23,6 +23,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use self::authority::Authority;
 use crate::member::{Member, config, frame, identity, listen};
 use crate::raw_peer::{REFUSAL, RawFrame, RawPeer, hello};
+use crate::streams::{assert_frames_arrive, pair_in_memory};
 
 const QUIET_PERIOD: Duration = Duration::from_millis(300);
 /// The refusal of node 1 when node 2 presents a wrong certificate.
@@ -294,4 +295,31 @@ async fn invalid_tls_settings_fail_at_start() {
         problem,
         "is not allowed in a certificate: with TLS, use letters, digits, hyphens and dots",
     );
+}
+
+#[tokio::test]
+async fn tls_on_in_memory_streams_checks_node_or_host_of_url() {
+    let authority = Authority::default();
+    assert_frames_arrive(&mut pair_in_memory(|tcp, node| tcp.with_tls(&authority.tls(&name(node))))).await;
+    let naming = |hosts: [&str; 2]| {
+        pair_in_memory(|tcp, node| tcp.with_tls(&authority.tls(hosts[node as usize - 1]).naming_hosts()))
+    };
+    assert_frames_arrive(&mut naming(["one.example", "two.example"])).await;
+    assert_reports(&mut naming(["one.example", "other.example"])[0], NOT_ACCEPTED, None).await;
+}
+
+#[tokio::test]
+async fn plaintext_peer_on_in_memory_stream_is_refused_with_reason() {
+    let tls = Authority::default().tls(&name(1));
+    let [_one, mut two] = pair_in_memory(|tcp, node| if node == 1 { tcp.with_tls(&tls) } else { tcp });
+    assert_reports(&mut two, "node 1 demands TLS", None).await;
+}
+
+#[cfg(unix)]
+#[tokio::test]
+async fn tls_with_secret_on_unix_sockets_carries_frames() {
+    let (authority, directory) = (Authority::default(), tempfile::tempdir().unwrap());
+    let secure =
+        |tcp: Tcp, node| tcp.with_tls(&authority.tls(&name(node))).with_secret(Secret::new([1; 32]).unwrap());
+    assert_frames_arrive(&mut crate::streams::pair_on_unix_sockets(directory.path(), secure)).await;
 }

@@ -20,3 +20,4 @@ mod openssl_commands;
 mod raw_peer;
 mod reconnects;
 mod secrets;
+mod streams;

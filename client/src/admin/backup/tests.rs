@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use credentials::Socket;
+use credentials::{ByteStream, Socket};
 use node::BackupError;
 use tokio::join;
 use tokio::net::TcpListener;
@@ -29,16 +29,16 @@ fn reply_frame(outcome: Result<(), Error>) -> Bytes {
 }
 
 /// Accepts an admin client and completes the handshake.
-async fn accept_admin(member: &TcpListener) -> Socket {
+async fn accept_admin(member: &TcpListener) -> Socket<ByteStream> {
     let (stream, _) = member.accept().await.unwrap();
     enable_keepalive(&stream);
-    let mut socket = Socket::Plain(stream);
+    let mut socket = Socket::Plain(ByteStream::new(stream));
     server_handshake(&mut socket, "trees", &operators(), |_| Ok(())).await.unwrap().unwrap();
     socket
 }
 
 /// Accepts an admin client, completes the handshake, and reads its first call.
-async fn accept_call(member: &TcpListener) -> Socket {
+async fn accept_call(member: &TcpListener) -> Socket<ByteStream> {
     let mut socket = accept_admin(member).await;
     read_frame(&mut socket, CHUNK_BYTES_MAX + OVERHEAD_BYTES).await.unwrap();
     socket
@@ -52,7 +52,7 @@ async fn backup_connection_has_keepalive_but_no_user_timeout() {
     let admin = AdminClient::remote("", [member.local_addr().unwrap().to_string()], None);
     let (dialled, accepted) = join!(admin.members[0].1.dial(), accept_admin(&member));
     for socket in [dialled.unwrap(), accepted] {
-        let socket = socket2::SockRef::from(socket.tcp());
+        let socket = socket2::SockRef::from(socket.get_ref().as_tcp().unwrap());
         assert!(socket.keepalive().unwrap());
         assert_eq!(socket.tcp_user_timeout().unwrap(), None);
     }

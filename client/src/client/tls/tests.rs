@@ -4,6 +4,7 @@
 #[path = "../../../../tests/support/authority.rs"]
 mod authority;
 
+use credentials::ByteStream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::join;
 use tokio::net::TcpListener;
@@ -36,11 +37,11 @@ async fn handshake_at(
     let address = listener.local_addr().unwrap();
     let dialling = async {
         let stream = TcpStream::connect(address).await.unwrap();
-        let mut socket = credentials.secure(stream, &format!("{host}:6400").parse().unwrap()).await?;
+        let mut socket = credentials.secure(ByteStream::new(stream), &format!("{host}:6400")).await?;
         client_handshake(&mut socket, "orchard", consensus_api::GroupId::ZERO, credentials).await
     };
     let serving = async {
-        let mut socket = access.secure(listener.accept().await.unwrap().0).await.ok()?;
+        let mut socket = access.secure(ByteStream::new(listener.accept().await.unwrap().0)).await.ok()?;
         let admitted = server_handshake(&mut socket, "orchard", access, |_| Ok(())).await.ok()??;
         Some(admitted.0)
     };

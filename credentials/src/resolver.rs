@@ -12,7 +12,7 @@ use consensus_api::Address;
 use tokio::sync::oneshot;
 
 /// Resolves the addresses of peers. The default uses the system resolver (DNS and the hosts file) on `host:port`. A custom resolver may
-/// query a service registry instead ([`Tcp::with_resolver`](crate::Tcp::with_resolver)).
+/// query a service registry instead (`Tcp::with_resolver`).
 ///
 /// A system lookup may take 30 s if no name server responds. The default therefore runs each lookup on its own thread, with at most 1 lookup
 /// per name, so that a lookup delays neither other names nor process exit. A custom resolver should also avoid
@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 #[async_trait]
 pub trait Resolver: Debug + Send + Sync + 'static {
     /// Returns the socket addresses to dial, best first. They are tried in order, each for 250 ms at first and longer after failed attempts,
-    /// up to its share of the [connect timeout](crate::TcpConfig::connect_timeout). Called before every attempt to connect, within the same
+    /// up to its share of the connect timeout. Called before every attempt to connect, within the same
     /// timeout; results are not cached.
     ///
     /// # Errors
@@ -30,10 +30,10 @@ pub trait Resolver: Debug + Send + Sync + 'static {
 
 /// The default resolver, which uses the OS.
 #[derive(Debug)]
-pub(crate) struct System;
+pub struct SystemResolver;
 
 #[async_trait]
-impl Resolver for System {
+impl Resolver for SystemResolver {
     async fn resolve(&self, address: &str) -> io::Result<Vec<SocketAddr>> {
         let address: Address =
             address.parse().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
@@ -149,16 +149,16 @@ mod tests {
 
     #[tokio::test]
     async fn address_without_port_fails_with_remedy() {
-        let error = System.resolve("node-2").await.unwrap_err().to_string();
+        let error = SystemResolver.resolve("node-2").await.unwrap_err().to_string();
         assert!(error.contains("it has no port; write node-2:PORT"), "{error}");
-        assert_eq!(System.resolve("tcp://[::1]:7/").await.unwrap(), ["[::1]:7".parse().unwrap()]);
+        assert_eq!(SystemResolver.resolve("tcp://[::1]:7/").await.unwrap(), ["[::1]:7".parse().unwrap()]);
     }
 
     #[cfg(target_os = "linux")] // where the first interface is called lo
     #[tokio::test]
     async fn ipv6_scope_resolves_by_interface_name() {
         for written in ["[fe80::1%lo]:7", "fe80::1%lo:7", "[fe80::1%1]:7"] {
-            let found = System.resolve(written).await.unwrap();
+            let found = SystemResolver.resolve(written).await.unwrap();
             assert!(
                 !found.is_empty() && found.iter().all(|at| at.to_string() == "[fe80::1%1]:7"),
                 "{written}: {found:?}"
