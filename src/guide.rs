@@ -7,6 +7,7 @@
 //! | [Writing a state machine](state_machine) | what `apply` must never do, large and on-disk state, following changes |
 //! | [Writes, reads and errors](requests) | which read level to choose; whether a failed request happened, and may be retried |
 //! | [Clients](clients) | exactly-once clients in other processes, their limits, and how to secure their port |
+//! | [The service's own port](own_port) | members and clients on your HTTP server's port, a Unix socket or any other stream |
 //! | [Groups](groups) | thousands of logs in one process, with one directory and one port |
 //! | [Partitions](partitions), [Transactions](transactions) | one state over many groups, and commits that span them |
 //! | [Coordination](coordination) | locks, elections, leases, watches and settings for the instances of a service |
@@ -57,6 +58,7 @@ pages! {
     state_machine "state-machine",
     requests "requests",
     clients "clients",
+    own_port "own-port",
     groups "groups",
     // The extension crates test the examples of these 3 pages, so that this crate's doctests need not build those crates.
     #[cfg(not(doctest))] partitions "partitions",

@@ -59,7 +59,7 @@ const ALLOWED: [(&str, &[&str], &[&str]); 17] = [
 ];
 
 /// Programs, tests and benchmarks. No crate builds on them, so they may depend on any workspace crate.
-const LEAVES: [&str; 11] = [
+const LEAVES: [&str; 12] = [
     "quorate-tests",
     "tidy",
     "xtask",
@@ -69,6 +69,7 @@ const LEAVES: [&str; 11] = [
     "quorate-cli",
     "quorate-etcd",
     "http-service",
+    "own-port",
     "disk-state",
     "bank",
 ];

@@ -1,0 +1,173 @@
+//! A counter on 3 processes with 1 port each. The service's routes, consensus and exactly-once clients share that port.
+//!
+//! ```text
+//! openssl rand -hex 32 > /tmp/counter.secret
+//! cargo run -p own-port -- --secret /tmp/counter.secret serve 1 --listen 127.0.0.1:8001 --data /tmp/counter-1
+//! ... and in two more terminals with 2 and with 3
+//! seq 10 | cargo run -p own-port -- --secret /tmp/counter.secret add
+//! curl localhost:8003/count
+//! ```
+//!
+//! Whoever reaches the service's routes also reaches the 2 routes of quorate, so both demand a secret. A real service gives its clients
+//! another secret than its members.
+
+mod upgrade;
+
+use std::error::Error;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::serve::ListenerExt;
+use axum::{Json, Router, routing::get};
+use clap::{Parser, Subcommand};
+use quorate::client::{ClientAccess, ClientCredentials, Permission, Remote};
+use quorate::config::{ClientConfig, ClientListenerConfig};
+use quorate::transport::{Incoming, Secret};
+use quorate::{
+    ApplyContext, Client, FileLog, Node, NodeId, Queryable, Raft, StateMachine, Tcp, snapshot_with_serde,
+};
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncBufReadExt, BufReader, stdin};
+use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
+
+const CLUSTER: &str = "counter";
+const MEMBERS_PATH: &str = "/quorate/members";
+const CLIENTS_PATH: &str = "/quorate/clients";
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Counter(u64);
+
+impl StateMachine for Counter {
+    type Command = u64;
+    type Response = u64;
+
+    fn apply(&mut self, _at: ApplyContext, amount: u64) -> u64 {
+        self.0 = self.0.saturating_add(amount);
+        self.0
+    }
+
+    snapshot_with_serde!(nonblocking);
+}
+
+impl Queryable for Counter {
+    type Query = ();
+    type Answer = u64;
+
+    fn query(&self, (): ()) -> u64 {
+        self.0
+    }
+}
+
+async fn count(State(node): State<Node<Counter>>) -> Result<Json<u64>, (StatusCode, String)> {
+    let count = node.read(|counter| counter.0).await;
+    count.map(Json).map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, error.to_string()))
+}
+
+async fn leader(State(node): State<Node<Counter>>) -> Json<Option<NodeId>> {
+    Json(node.known_leader())
+}
+
+#[derive(Parser)]
+#[command(version)]
+struct Options {
+    /// The URLs of the members' HTTP servers
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "http://127.0.0.1:8001,http://127.0.0.1:8002,http://127.0.0.1:8003"
+    )]
+    members: Vec<String>,
+    /// The file with the shared secret
+    #[arg(long)]
+    secret: PathBuf,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Runs a member
+    Serve {
+        /// The position of this member in --members, counted from 1
+        id: u64,
+        /// The address of the HTTP server
+        #[arg(long)]
+        listen: String,
+        /// The data directory
+        #[arg(long)]
+        data: PathBuf,
+    },
+    /// Adds the number on each line of the standard input exactly once, and prints each new count
+    Add,
+}
+
+/// The ID and the URL of each member.
+type Members = Vec<(u64, String)>;
+
+async fn serve(
+    id: u64,
+    listen: &str,
+    data: PathBuf,
+    peers: Members,
+    secret: Secret,
+) -> Result<(), Box<dyn Error>> {
+    let listener = TcpListener::bind(listen).await?.tap_io(|stream| drop(stream.set_nodelay(true)));
+    let (members, from_members) = Incoming::channel();
+    let (clients, from_clients) = Incoming::channel();
+    let transport =
+        Tcp::from_incoming(id, &peers, from_members).with_dialer(upgrade::dial).with_secret(secret.clone());
+    let node = Node::builder(CLUSTER, id, peers.iter().map(|peer| peer.0), Counter::default())
+        .engine::<Raft>()
+        .storage(FileLog::open(data)?)
+        .transport(transport)
+        .start()?;
+    let access = ClientAccess::default().secret(Permission::Write, secret);
+    let _client_listener = ClientListenerConfig::default().serve(from_clients, node.clone(), access)?;
+    // The senders are cloned, so that the channels outlive the HTTP server while the node shuts down.
+    let routes = Router::new()
+        .route("/count", get(count))
+        .route("/leader", get(leader))
+        .route(MEMBERS_PATH, upgrade::route(members.clone()))
+        .route(CLIENTS_PATH, upgrade::route(clients.clone()))
+        .with_state(node.clone());
+    let (mut status, mut terminate) = (node.watch(), signal(SignalKind::terminate())?);
+    let stop = async move {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = tokio::signal::ctrl_c() => {}
+            _ = status.wait_for(|status| status.stopped.is_some()) => {}
+        }
+    };
+    let service = routes.into_make_service_with_connect_info::<SocketAddr>();
+    axum::serve(listener, service).with_graceful_shutdown(stop).await?;
+    let failed = node.status().stopped;
+    node.shutdown().await;
+    failed.map_or(Ok(()), |cause| Err(cause.as_ref().into()))
+}
+
+async fn add(members: Members, secret: Secret) -> Result<(), Box<dyn Error>> {
+    let credentials = ClientCredentials::default().secret(secret).dialer(upgrade::dial);
+    let members = Remote::members_with_credentials(CLUSTER, members, credentials);
+    let client = Client::<Counter>::with_config(members, ClientConfig::default());
+    let mut lines = BufReader::new(stdin()).lines();
+    while let Some(line) = lines.next_line().await? {
+        println!("{}", client.execute(&line.trim().parse()?).await?);
+    }
+    Ok(client.close().await?)
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn Error>> {
+    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
+    let Options { members, secret, command } = Options::parse();
+    let secret = Secret::from_file(secret)?;
+    let urls =
+        |path| (1..).zip(members.iter().map(|url| format!("{}{path}", url.trim_end_matches('/')))).collect();
+    match command {
+        Command::Serve { id, listen, data } => serve(id, &listen, data, urls(MEMBERS_PATH), secret).await,
+        Command::Add => add(urls(CLIENTS_PATH), secret).await,
+    }
+}
