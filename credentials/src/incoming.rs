@@ -8,7 +8,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use futures::stream::{BoxStream, Stream, StreamExt, poll_fn};
+use futures::stream::{BoxStream, Stream, StreamExt, empty, poll_fn};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc::{self, error::TrySendError};
@@ -91,7 +91,8 @@ impl Incoming {
         }
         let connections = self.connections.get_mut().unwrap_or_else(PoisonError::into_inner);
         let Some(accepted) = connections.next().await else {
-            self.has_ended = true;
+            // Dropping the stream releases its listener, so that callers are refused instead of left waiting.
+            (*connections, self.has_ended) = (empty().boxed(), true);
             return Err(io::Error::other(
                 "the stream of incoming connections has ended; keep it open, or only existing connections are served",
             ));
