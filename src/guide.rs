@@ -4,7 +4,9 @@
 //! |---|---|
 //! | [Getting started](getting_started) | from `cargo new` to three nodes with TCP, files and a client |
 //! | [Concepts](concepts) | the terms, and what they are called in the API |
-//! | [Writing a state machine](state_machine) | what `apply` must never do, large and on-disk state, following changes |
+//! | [Writing a state machine](state_machine) | what `apply` must never do, encodings, and a large state |
+//! | [A state on disk](disk_state) | replicating SQLite or another embedded database |
+//! | [Timers, events and changes](events) | timers, the outbox, change streams, and the members with their labels |
 //! | [Writes, reads and errors](requests) | which read level to choose; whether a failed request happened, and may be retried |
 //! | [Clients](clients) | exactly-once clients in other processes, their limits, and how to secure their port |
 //! | [The service's own port](own_port) | members and clients on your HTTP server's port, a Unix socket or any other stream |
@@ -56,6 +58,8 @@ pages! {
     getting_started "getting-started",
     concepts "concepts",
     state_machine "state-machine",
+    disk_state "disk-state",
+    events "events",
     requests "requests",
     clients "clients",
     own_port "own-port",

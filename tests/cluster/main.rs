@@ -10,6 +10,7 @@ mod recovery;
 #[cfg(feature = "paxos")]
 mod registers;
 mod requests;
+mod services;
 mod state_machines;
 mod status;
 #[cfg(feature = "long")]
@@ -19,6 +20,7 @@ use failures::{faults, full_disk, restarts, rollbacks, termination};
 use members::{addresses, joining, leadership, membership};
 use recovery::{backups, identity, initial_states, snapshot_transfer, unsafe_recovery};
 use requests::{batching, encodings, reads, sessions, writes};
+use services::{disk, disk_recovery, events, slow_apply};
 use state_machines::{machines, placement};
 
 fn run(test: impl AsyncFnOnce()) {
@@ -177,6 +179,39 @@ tests::on_every_engine! { tests::mount:
         persistent_machine_ahead_of_log_fails_to_start,
         unreadable_snapshot_prevents_log_compaction,
         diverged_replica_stops_and_names_entry,
+    }
+    disk {
+        backlog_of_entries_shares_a_transaction,
+        checkpoint_copies_nothing_and_restart_restores_nothing,
+        session_after_restart_keeps_its_responses,
+        session_journal_under_many_commands_stays_small,
+        reads_run_beside_apply_and_each_other,
+        database_error_stops_node_and_keeps_its_type,
+        lagging_member_gets_files_and_keeps_no_copy,
+        install_interrupted_completes_at_next_start,
+        initial_database_reaches_a_new_member needs MembershipChange,
+        initial_databases_that_differ_prevent_the_bootstrap,
+    }
+    disk_recovery {
+        backup_restores_data_and_sessions,
+        unsafe_recovery_from_copy_of_database_keeps_data,
+        service_in_memory_moves_to_disk_by_import,
+        database_lost_or_foreign_is_refused_with_remedy,
+    }
+    events {
+        timers_across_failover_fire_once_in_order,
+        timer_on_disk_fires_after_restart,
+        timer_wakes_quiescent_group needs Leader,
+        members_and_labels_reach_all_replicas_alike,
+        new_member_replaying_log_gets_same_members needs MembershipChange,
+        changes_omit_retries_and_resume_on_any_member,
+        changes_at_compacted_position_fail_with_first_position,
+        outbox_across_failures_delivers_in_order_with_tokens,
+    }
+    slow_apply {
+        requests_during_slow_apply_time_out_with_that_cause,
+        read_behind_slow_read_times_out_without_running,
+        learner_with_slow_state_machine_is_not_promoted needs MembershipChange,
     }
     restarts {
         node_after_short_downtime_catches_up_from_log,

@@ -1,0 +1,161 @@
+//! States on disk across backups, recoveries, migrations and operators' mistakes.
+
+use std::fs;
+use std::io::Cursor;
+use std::path::Path;
+
+use quorate::NodeId;
+use quorate::admin::{NewCluster, UnsafeRecovery};
+use quorate::backup::restore_backup;
+use quorate::disk::{ApplyBatch, DiskError, DiskStateMachine, Export, OnDisk};
+use quorate::engine::Engine;
+use tests::stop;
+
+use super::disk::add_all;
+use super::jobs::{Jobs, Site, add_once, numbers, open_session};
+
+/// Returns the site and the description of a new cluster of 3 nodes.
+fn new_cluster() -> (Site, NewCluster) {
+    let mut site = Site::new(&[1, 2, 3]);
+    site.cluster = "new";
+    (site, NewCluster { name: "new".to_owned(), members: [1, 2, 3].map(NodeId).to_vec() })
+}
+
+fn copy_directory(from: &Path, to: &Path) {
+    fs::create_dir_all(to).unwrap();
+    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
+        if entry.path().is_dir() {
+            copy_directory(&entry.path(), &to.join(entry.file_name()));
+        } else {
+            fs::copy(entry.path(), to.join(entry.file_name())).unwrap();
+        }
+    }
+}
+
+/// Asserts that the cluster at `site` has the numbers below 10, and keeps further numbers across a restart.
+async fn assert_continues<E: Engine>(site: &Site) {
+    for round in 10..12 {
+        let nodes = site.start_all::<E>().await;
+        add_all(&nodes[0], round..round + 1).await;
+        for node in &nodes {
+            assert!(numbers(node).await.into_iter().eq(0..=round));
+        }
+        stop(nodes).await;
+    }
+}
+
+pub(crate) async fn backup_restores_data_and_sessions<E: Engine>() {
+    let old = Site::new(&[1]);
+    let (node, mut backup) = (old.start::<E>(1).await, Vec::new());
+    add_all(&node, 0..9).await;
+    let session = open_session(&node).await;
+    add_once(&node, session, 0, 9).await;
+    node.backup(&mut backup).await.unwrap();
+    node.shutdown().await;
+    let (site, new) = new_cluster();
+    for id in 1..=3 {
+        let to = (NodeId(id), site.log(id));
+        restore_backup::<E, _>("jobs", Cursor::new(backup.clone()), &new, to, site.state(id)).await.unwrap();
+    }
+    let again =
+        restore_backup::<E, _>("jobs", Cursor::new(backup), &new, (NodeId(1), site.log(4)), site.state(1));
+    assert!(again.await.unwrap_err().to_string().contains("a state of its own"));
+    let nodes = site.start_all::<E>().await;
+    assert_eq!(add_once(&nodes[1], session, 0, 9).await, 10);
+    stop(nodes).await;
+    assert_continues::<E>(&site).await;
+}
+
+pub(crate) async fn unsafe_recovery_from_copy_of_database_keeps_data<E: Engine>() {
+    let old = Site::new(&[1]);
+    let node = old.start::<E>(1).await;
+    add_all(&node, 0..5).await;
+    node.take_snapshot().await.unwrap();
+    add_all(&node, 5..10).await;
+    node.shutdown().await;
+    let ((site, new), survivor) =
+        (new_cluster(), UnsafeRecovery::<E, _>::open("jobs", 1, old.log(1)).await.unwrap());
+    for id in 1..=3 {
+        copy_directory(&old.state_directory(1), &site.state_directory(id));
+        survivor
+            .unsafe_bootstrap(&new, (NodeId(id), site.log(id)), survivor.store(), site.state(id))
+            .await
+            .unwrap();
+    }
+    drop(survivor);
+    let refused = old.start_with::<E, _>(1, site.state(1)).await.unwrap_err().to_string();
+    assert!(refused.contains("for a new cluster"), "{refused}");
+    assert_continues::<E>(&site).await;
+}
+
+pub(crate) async fn service_in_memory_moves_to_disk_by_import<E: Engine>() {
+    let site = Site::new(&[1]);
+    let node = site.start_with::<E, Jobs>(1, Jobs::default()).await.unwrap();
+    let session = open_session(&node).await;
+    for number in 0..10 {
+        add_once(&node, session, number, number).await;
+        if number == 8 {
+            node.take_snapshot().await.unwrap();
+        }
+    }
+    node.shutdown().await;
+    let node = site.start::<E>(1).await;
+    assert_eq!(add_once(&node, session, 8, 8).await, 9);
+    node.shutdown().await;
+    assert_continues::<E>(&site).await;
+}
+
+pub(crate) async fn database_lost_or_foreign_is_refused_with_remedy<E: Engine>() {
+    let [site, other] = [Site::new(&[1]), Site::new(&[1])];
+    for site in [&site, &other] {
+        let node = site.start::<E>(1).await;
+        add_all(&node, 0..3).await;
+        node.take_snapshot().await.unwrap();
+        node.shutdown().await;
+    }
+    for (state, problem) in [(other.state(1), "belongs to cluster ID"), (site.state(2), "lacks entries")] {
+        let refused = site.start_with::<E, _>(1, state).await.unwrap_err().to_string();
+        assert!(refused.contains(problem) && refused.contains("add it again"), "{refused}");
+    }
+    fs::remove_dir_all(site.root.path().join("log-1")).unwrap();
+    let refused = site.start_with::<E, _>(1, site.state(1)).await.unwrap_err().to_string();
+    assert!(refused.contains("the log ends at 0"), "{refused}");
+}
+
+#[test]
+fn open_directory_in_use_or_with_foreign_files_fails() {
+    let site = Site::new(&[1]);
+    let error = |directory: &Path| OnDisk::open(directory, site.opener(1)).unwrap_err().to_string();
+    let _state = site.state(1);
+    assert!(error(&site.state_directory(1)).contains("in use"));
+    assert!(error(site.root.path()).contains("open_with_initial"));
+}
+
+#[test]
+fn open_database_that_drops_records_fails() {
+    struct Forgetful;
+
+    impl DiskStateMachine for Forgetful {
+        type Command = ();
+        type Response = ();
+
+        fn apply(&self, batch: ApplyBatch<'_, Self>) -> Result<(), DiskError> {
+            batch.apply(|_, ()| Ok(())).map(drop)
+        }
+
+        fn record(&self, _: u32) -> Result<Option<Vec<u8>>, DiskError> {
+            Ok(None)
+        }
+
+        fn flush(&self) -> Result<(), DiskError> {
+            Ok(())
+        }
+
+        fn export(&self) -> Result<Export, DiskError> {
+            Err("no export".into())
+        }
+    }
+
+    let error = OnDisk::open(tempfile::tempdir().unwrap(), |_| Ok(Forgetful)).unwrap_err().to_string();
+    assert!(error.contains("must store and commit each record"), "{error}");
+}

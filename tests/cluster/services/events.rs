@@ -1,0 +1,246 @@
+//! Timers, members, change streams and the outbox.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use quorate::changes::{ChangeError, ChangePosition, Changes};
+use quorate::engine::Engine;
+use quorate::config::HostConfig;
+use quorate::local::{LocalNetwork, SharedMemoryLog};
+use quorate::machine::{Index, Member};
+use quorate::outbox::Delivery;
+use quorate::{Host, Node, NodeId, ReadLevel, StateMachine};
+use tests::{stop, wait_while};
+use tokio::time::sleep;
+
+use super::jobs::{Command, Jobs, Site, add_once, open_session};
+
+const LOCAL: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
+
+async fn in_memory<E: Engine, const WANTS_MEMBERS: bool>(site: &Site, id: u64) -> Node<Jobs<WANTS_MEMBERS>> {
+    site.start_with::<E, _>(id, Jobs::default()).await.unwrap()
+}
+
+async fn three<E: Engine>(site: &Site) -> Vec<Node<Jobs>> {
+    vec![in_memory::<E, _>(site, 1).await, in_memory::<E, _>(site, 2).await, in_memory::<E, _>(site, 3).await]
+}
+
+/// Waits until the local state of `node` satisfies `holds`, and returns that state. It wakes no group.
+async fn wait_for<S: StateMachine + Clone>(node: &Node<S>, holds: impl Fn(&S) -> bool) -> S {
+    loop {
+        let state = node.read_at(LOCAL, S::clone).await.unwrap();
+        if holds(&state) {
+            return state;
+        }
+        sleep(Duration::from_millis(5)).await;
+    }
+}
+
+/// Returns the position in `nodes` of the member that proposes timers and delivers events.
+async fn first_in_rank<E: Engine>(nodes: &[Node<Jobs>]) -> usize {
+    if E::CAPABILITIES.leader { nodes[0].wait_for_leader().await.unwrap().0 as usize - 1 } else { 0 }
+}
+
+pub(crate) async fn timers_across_failover_fire_once_in_order<E: Engine>() {
+    let site = Site::new(&[1, 2, 3]);
+    let mut nodes = three::<E>(&site).await;
+    let timers = (0..20).map(|number| Command::Schedule(number * 30, number));
+    nodes[0].propose_batch(timers).await.unwrap();
+    let first = nodes.remove(first_in_rank::<E>(&nodes).await);
+    wait_for(&first, |jobs| jobs.numbers.len() >= 5).await;
+    site.network.isolate(first.id());
+    wait_for(&nodes[0], |jobs| jobs.timers.is_empty()).await;
+    site.network.heal();
+    nodes.push(first);
+    for node in &nodes {
+        assert!(node.read(Jobs::clone).await.unwrap().numbers.into_iter().eq(0..20));
+    }
+    stop(nodes).await;
+}
+
+pub(crate) async fn timer_on_disk_fires_after_restart<E: Engine>() {
+    let site = Site::new(&[1]);
+    let node = site.start::<E>(1).await;
+    node.propose(Command::Schedule(500, 7)).await.unwrap();
+    node.take_snapshot().await.unwrap();
+    node.shutdown().await;
+    let node = site.start::<E>(1).await;
+    while node.query(LOCAL, ()).await.unwrap() != [7] {
+        sleep(Duration::from_millis(5)).await;
+    }
+    node.shutdown().await;
+}
+
+pub(crate) async fn timer_wakes_quiescent_group<E: Engine>() {
+    let (network, config) = (LocalNetwork::new(), HostConfig::default().quiesce_after_heartbeats(2));
+    let hosts = [1, 2, 3].map(|id| {
+        let host = Host::builder("jobs", id).engine::<E>().config(config);
+        host.storage(SharedMemoryLog::new()).transport(network.transport(id)).start().unwrap()
+    });
+    let nodes =
+        hosts.each_ref().map(|host| host.group(1, [1, 2, 3], Jobs::<false>::default()).start().unwrap());
+    let is_quiescent = || hosts.iter().all(|host| host.status().resting == 1);
+    // On a loaded machine, a timer may fire before the group has become quiescent.
+    for round in 0.. {
+        nodes[0].propose(Command::Schedule(1500 << round, round)).await.unwrap();
+        let written = nodes[0].read_barrier(LOCAL).await.unwrap();
+        wait_while(|| !is_quiescent()).await;
+        let is_pending = nodes[0].status().applied == written;
+        wait_for(&nodes[0], |jobs| jobs.numbers.contains(&round)).await;
+        if is_pending {
+            break;
+        }
+    }
+    stop(nodes).await;
+}
+
+fn zones(members: &[Member]) -> Vec<&str> {
+    members.iter().filter_map(|member| member.labels.get("zone")).map(String::as_str).collect()
+}
+
+/// Waits until the last members that the state machine got have these zones.
+async fn wait_for_zones(node: &Node<Jobs<true>>, wanted: &[&str]) -> Jobs<true> {
+    wait_for(node, |jobs| jobs.members.last().is_some_and(|(_, members)| zones(members) == wanted)).await
+}
+
+pub(crate) async fn members_and_labels_reach_all_replicas_alike<E: Engine>() {
+    let (mut site, mut nodes) = (Site::new(&[1, 2, 3]), Vec::new());
+    for id in 1..=3 {
+        nodes.push(in_memory::<E, true>(&site, id).await);
+    }
+    let jobs = wait_for(&nodes[0], |jobs| jobs.members.len() == 3).await;
+    assert!(
+        jobs.members[0]
+            .1
+            .iter()
+            .map(|member| (member.id.0, member.is_voter))
+            .eq([1, 2, 3].map(|id| (id, true)))
+    );
+    for (id, zone, wanted) in [(1, "a", &["a"][..]), (2, "b", &["a", "b"]), (1, "c", &["c", "b"])] {
+        nodes[id - 1].take_snapshot().await.unwrap();
+        nodes[id - 1].shutdown().await;
+        site.config = site.config.label("zone", zone);
+        nodes[id - 1] = in_memory::<E, true>(&site, id as u64).await;
+        wait_for_zones(&nodes[id - 1], wanted).await;
+    }
+    let jobs = wait_for_zones(&nodes[2], &["c", "b"]).await;
+    for node in &nodes {
+        assert_eq!(node.read(Jobs::clone).await.unwrap(), jobs);
+        assert_eq!(zones(&node.members_with_labels(LOCAL).await.unwrap()), ["c", "b"]);
+    }
+    stop(nodes).await;
+}
+
+pub(crate) async fn new_member_replaying_log_gets_same_members<E: Engine>() {
+    let mut site = Site::new(&[1]);
+    site.config = site.config.label("zone", "a");
+    let nodes = [in_memory::<E, true>(&site, 1).await, in_memory::<E, true>(&site, 2).await];
+    wait_for_zones(&nodes[0], &["a"]).await;
+    nodes[0].add_learner(2, "").await.unwrap();
+    let jobs = wait_for_zones(&nodes[1], &["a", "a"]).await;
+    assert_eq!(
+        (nodes[1].status().snapshot, &jobs),
+        (Index::ZERO, &nodes[0].read(Jobs::clone).await.unwrap())
+    );
+    nodes[0].remove(2).await.unwrap();
+    let jobs = wait_for_zones(&nodes[0], &["a"]).await;
+    assert!(jobs.members.last().unwrap().1.iter().map(|member| member.id).eq([NodeId(1)]));
+    stop(nodes).await;
+}
+
+/// Returns the next `count` commands.
+async fn take<S: StateMachine>(changes: &mut Changes<S>, count: usize) -> Vec<S::Command> {
+    let mut commands = Vec::new();
+    for _ in 0..count {
+        commands.push(changes.next().await.unwrap().command);
+    }
+    commands
+}
+
+pub(crate) async fn changes_omit_retries_and_resume_on_any_member<E: Engine>() {
+    let mut site = Site::new(&[1, 2, 3]);
+    site.config.keep_bytes = 1 << 20;
+    let mut nodes = site.start_all::<E>().await;
+    let mut changes = nodes[0].changes(ChangePosition::START);
+    let session = open_session(&nodes[0]).await;
+    for number in [0, 0, 1, 0, 1, 2] {
+        add_once(&nodes[number as usize], session, number, number).await;
+    }
+    nodes[0].propose_batch([3, 4].map(Command::Add)).await.unwrap();
+    let all: Vec<_> = (0..5).map(Command::Add).collect();
+    assert_eq!(take(&mut changes, 4).await, all[..4]);
+    // After the restart, the retries are known only from the database, and the entries are only in the log.
+    nodes[1].read_barrier(ReadLevel::Linearizable).await.unwrap();
+    nodes[1].take_snapshot().await.unwrap();
+    nodes[1].shutdown().await;
+    nodes[1] = site.start::<E>(2).await;
+    assert_eq!(take(&mut nodes[1].changes(changes.position()), 1).await, all[4..]);
+    assert_eq!(take(&mut nodes[1].changes(ChangePosition::START), 5).await, all);
+    stop(nodes).await;
+    assert_eq!(take(&mut changes, 1).await, all[4..]);
+    assert!(matches!(changes.next().await, Err(ChangeError::Node(quorate::Error::Stopped { .. }))));
+}
+
+pub(crate) async fn changes_at_compacted_position_fail_with_first_position<E: Engine>() {
+    let site = Site::new(&[1]);
+    let node = in_memory::<E, false>(&site, 1).await;
+    let mut slow = node.changes(ChangePosition::START);
+    for number in 0..50 {
+        node.propose(Command::Add(number)).await.unwrap();
+    }
+    node.take_snapshot().await.unwrap();
+    node.propose(Command::Add(50)).await.unwrap();
+    let Err(ChangeError::Compacted { wanted, first }) = slow.next().await else { panic!("not compacted") };
+    assert_eq!((wanted, slow.position()), (ChangePosition::START, ChangePosition::START));
+    let mut resumed = node.changes(first);
+    while resumed.next().await.unwrap().command != Command::Add(50) {}
+    node.shutdown().await;
+}
+
+pub(crate) async fn outbox_across_failures_delivers_in_order_with_tokens<E: Engine>() {
+    let site = Site::new(&[1, 2, 3]);
+    let nodes = three::<E>(&site).await;
+    nodes[0].propose_batch((1..=9).map(Command::Emit)).await.unwrap();
+    let first = nodes[first_in_rank::<E>(&nodes).await].id();
+    let deliveries = Arc::new(Mutex::new(Vec::<Delivery<u64>>::new()));
+    let tasks: Vec<_> = nodes
+        .iter()
+        .cloned()
+        .map(|node| {
+            let (deliveries, network, id) = (deliveries.clone(), site.network.clone(), node.id());
+            // The second attempt fails, and the first deliverer is cut off at event 5.
+            let deliver = move |delivery: Delivery<u64>| {
+                let mut deliveries = deliveries.lock().unwrap();
+                let is_cut_off = id == first && delivery.event == 5;
+                is_cut_off.then(|| network.isolate(id));
+                deliveries.push(delivery);
+                std::future::ready(if deliveries.len() == 2 || is_cut_off {
+                    Err("unavailable")
+                } else {
+                    Ok(())
+                })
+            };
+            tokio::spawn(async move { node.deliver_outbox(deliver).await })
+        })
+        .collect();
+    let survivor = nodes.iter().find(|node| node.id() != first).unwrap();
+    survivor.read_barrier(ReadLevel::Linearizable).await.unwrap();
+    wait_for(survivor, |jobs| jobs.outbox.is_empty()).await;
+    let cluster = survivor.cluster_id().unwrap();
+    stop(nodes).await;
+    for task in tasks {
+        assert!(matches!(task.await.unwrap(), quorate::Error::Stopped { .. }));
+    }
+    let (deliveries, mut highest) = (deliveries.lock().unwrap(), 0);
+    for Delivery { event, sequence, idempotency_key, .. } in deliveries.iter() {
+        assert!(*event <= highest + 1 && event == sequence, "{deliveries:?}");
+        assert_eq!(*idempotency_key, format!("{cluster}-{event}"));
+        highest = highest.max(*event);
+    }
+    assert_eq!(
+        (highest, deliveries.iter().filter(|it| it.event == 2).count() > 1),
+        (9, true),
+        "{deliveries:?}"
+    );
+    assert!(deliveries.last().unwrap().fencing_token > deliveries[0].fencing_token, "{deliveries:?}");
+}

@@ -1,0 +1,7 @@
+//! Services with their own database, timers, members, change streams and outboxes.
+
+pub(crate) mod disk;
+pub(crate) mod disk_recovery;
+pub(crate) mod events;
+pub(crate) mod jobs;
+pub(crate) mod slow_apply;
