@@ -211,12 +211,17 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
             Some(token) => token,
             None => *progress.token.insert(self.acknowledge(progress.delivered).await?),
         };
+        // Other members see progress only in acknowledgements, and take over without any.
+        let acknowledge_at = self.shared().now() + self.shared().timing.election_timeout_max / 4;
         for (sequence, event) in self.pending(EVENTS_MAX).await? {
             let idempotency_key = format!("{cluster}-{sequence}");
             let delivered =
                 deliver(Delivery { event, sequence, idempotency_key, fencing_token: token.0 }).await;
             delivered.map_err(|error| format!("event {sequence}: {error}"))?;
             progress.delivered = sequence;
+            if self.shared().now() >= acknowledge_at {
+                break;
+            }
         }
         self.acknowledge(progress.delivered).await?;
         match self.oldest_event().await? {

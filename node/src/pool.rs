@@ -17,8 +17,10 @@ const IDLE_MAX: Duration = Duration::from_secs(10);
 /// Maximum number of extra threads that are added while all other threads are blocked.
 const EXTRA_THREADS_MAX: usize = 256;
 
-/// Maximum number of threads for the reads and the file I/O of a node or a host.
-pub(crate) const BLOCKING_THREADS: usize = 32;
+/// Maximum number of threads for the reads of a node or a host that run beside the state machine.
+pub(crate) const READ_THREADS: usize = 32;
+/// Maximum number of threads that read and write the files of states on disk, in a node or a host.
+pub(crate) const FILE_THREADS: usize = 4;
 
 type Job = Box<dyn FnOnce() + Send>;
 
@@ -26,10 +28,12 @@ type Job = Box<dyn FnOnce() + Send>;
 pub(crate) struct Pools {
     /// Applies commands, runs reads, restores snapshots.
     pub(crate) machines: Arc<Pool>,
-    /// Writes snapshots, which may take minutes.
+    /// Writes snapshots and exports states on disk, which may take minutes.
     pub(crate) snapshots: Arc<Pool>,
-    /// Runs the reads that do not delay the state machine, and copies states on disk.
-    pub(crate) blocking: Arc<Pool>,
+    /// Runs the reads that do not delay the state machine.
+    pub(crate) reads: Arc<Pool>,
+    /// Reads and writes the chunks of states on disk.
+    pub(crate) files: Arc<Pool>,
 }
 
 /// A FIFO thread pool that starts threads on demand.

@@ -190,6 +190,7 @@ tests::on_every_engine! { tests::mount:
         lagging_member_gets_files_and_keeps_no_copy,
         install_interrupted_completes_at_next_start,
         initial_database_reaches_a_new_member needs MembershipChange,
+        initial_files_changed_after_first_command_are_ignored,
         initial_databases_that_differ_prevent_the_bootstrap,
     }
     disk_recovery {
@@ -206,6 +207,7 @@ tests::on_every_engine! { tests::mount:
         new_member_replaying_log_gets_same_members needs MembershipChange,
         changes_omit_retries_and_resume_on_any_member,
         changes_at_compacted_position_fail_with_first_position,
+        outbox_with_slow_receiver_acknowledges_before_batch_ends,
         outbox_across_failures_delivers_in_order_with_tokens,
     }
     slow_apply {

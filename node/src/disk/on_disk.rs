@@ -48,7 +48,7 @@ impl<D: DiskStateMachine> OnDisk<D> {
     /// All initial members need identical files, and do not bootstrap the cluster otherwise. Later members receive a copy.
     ///
     /// # Errors
-    /// As for [`open`](Self::open). Also fails if `initial` is needed and is not a readable directory.
+    /// As for [`open`](Self::open). Also fails if `initial` is needed and is not a directory with files.
     pub fn open_with_initial(
         directory: impl AsRef<Path>,
         initial: impl AsRef<Path>,

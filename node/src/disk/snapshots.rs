@@ -34,9 +34,16 @@ pub(crate) struct View {
 /// Takes a view on the thread of the state machine.
 pub(crate) type TakeView = Box<dyn Fn() -> BoxFuture<'static, Result<View, String>> + Send + Sync>;
 
+/// The threads that copy a state on disk. An export may take minutes, so a host runs exports and chunks on different pools.
+pub(crate) struct CopyPools {
+    pub(crate) exports: Arc<Pool>,
+    pub(crate) chunks: Arc<Pool>,
+}
+
 /// The snapshot storage that transfers and backups of a state on disk use.
 pub(crate) struct DiskSnapshots {
     context: Context,
+    export_pool: Arc<Pool>,
     take_view: TakeView,
     /// The export that is being read, if any. Concurrent transfers share it.
     export: futures::lock::Mutex<Weak<OnPool<Exported>>>,
@@ -65,11 +72,12 @@ impl DiskSnapshots {
     pub(crate) fn new(
         checkpoints: Arc<dyn SnapshotStorage>,
         root: &Path,
-        pool: Arc<Pool>,
+        pools: CopyPools,
         take_view: TakeView,
     ) -> Self {
         Self {
-            context: Context { checkpoints, root: root.into(), pool },
+            context: Context { checkpoints, root: root.into(), pool: pools.chunks },
+            export_pool: pools.exports,
             take_view,
             export: futures::lock::Mutex::default(),
         }
@@ -86,7 +94,7 @@ impl DiskSnapshots {
             let archive = Archive::of(directory.path(), prefix)?;
             Ok(OnPool::new(Exported { mark, archive, directory }, owned_pool))
         };
-        run(pool, root, copy).await
+        run(&self.export_pool, root, copy).await
     }
 }
 

@@ -52,6 +52,8 @@ impl<D: DiskStateMachine> Store<D> {
         let current = match (newest.map(|number| files.open(number)).transpose()?, initial) {
             (Some(current), None) => current,
             (Some(current), _) if current.database.record(FIRST_RECORD_KEY)?.is_some() => current,
+            // The operator has deleted the initial files, after they were copied.
+            (Some(current), Some(initial)) if current.initial_digest.is_some() && is_gone(initial) => current,
             (current, Some(initial)) => files.create_from(initial, current)?,
             (None, None) => {
                 files.install(OwnedDirectory::temporary(&files.root)?.path(), 1, None, Records::new())?
@@ -130,7 +132,7 @@ impl<D: DiskStateMachine> Files<D> {
 
     /// Returns a database with the files of `initial`. `current` has no entries, and is kept if it was created from the same files.
     fn create_from(&self, initial: &Path, current: Option<Opened<D>>) -> Result<Opened<D>, DiskError> {
-        if initial.is_file() || self.root.starts_with(std::path::absolute(initial)?) {
+        if initial.is_file() || is_gone(initial) || self.root.starts_with(std::path::absolute(initial)?) {
             let remedy = "pass a separate directory that contains only the files of the closed database";
             return Err(format!("{} cannot be the initial database; {remedy}", initial.display()).into());
         }
@@ -175,6 +177,12 @@ impl<D: DiskStateMachine> Files<D> {
         directory::rename(staged, &directory::database(&self.root, number))?;
         self.open(number)
     }
+}
+
+/// Returns whether `directory` is missing or empty.
+fn is_gone(directory: &Path) -> bool {
+    directory::names_in(directory)
+        .map_or_else(|error| error.kind() == io::ErrorKind::NotFound, |names| names.is_empty())
 }
 
 /// Runs a transaction in `database`.

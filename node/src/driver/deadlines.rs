@@ -79,8 +79,10 @@ impl Deadlines {
     /// Returns a read for the worker that runs `read`, unless that has timed out before.
     pub(crate) fn share_with_worker<S: StateMachine>(&mut self, read: ReadTicket<S>) -> ReadTicket<S> {
         let (permit, take) = (read.permit.empty(), self.share_read(read));
-        let run = ReadFn::State(Box::new(move |state| {
-            take().into_iter().for_each(|read| read.run_on(state.clone()));
+        let run = ReadFn::Applier(Box::new(move |applier| match (take(), applier) {
+            (Some(read), Ok(applier)) => read.run(applier),
+            (Some(read), Err(error)) => read.fail(error),
+            (None, _) => {}
         }));
         ReadTicket { read: run, permit, deadline: Time::MAX }
     }

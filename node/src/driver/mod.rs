@@ -325,6 +325,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
 
     /// Passes the worker's feedback to the replica.
     fn take_reports(&mut self, now: Time) {
+        let mut has_taken_snapshot = false;
         for feedback in self.inputs.feedback.drain(..) {
             match feedback {
                 Feedback::Applied(index) => self.replica.applied(index),
@@ -339,14 +340,14 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
                         self.metrics.snapshot_taken();
                     }
                     self.replica.snapshot_taken(now, mark);
-                    let compacted = self.replica.compacted_index();
-                    let (read, _) = ReadFn::on_applier(move |applier| applier.log_compacted(compacted));
-                    let ticket =
-                        ReadTicket { read, permit: self.inputs.issuer.permit(0), deadline: Time::MAX };
-                    self.replica.direct_outputs().reads.push(ticket);
+                    has_taken_snapshot = true;
                 }
                 Feedback::Failed(failure) => self.replica.stop(failure.0),
             }
+        }
+        if has_taken_snapshot {
+            let compacted = self.replica.compacted_index();
+            self.run_on_applier(ReadFn::on_applier(move |applier| applier.log_compacted(compacted)).0);
         }
     }
 

@@ -4,11 +4,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use consensus_api::database::Database;
-use consensus_api::{Engine, Failure, Index, LogStorage, SnapshotStorage, StateMachine, Transport};
-use replica::{Applier, ReadLevel, catch_panic};
+use consensus_api::{Engine, Failure, LogStorage, SnapshotStorage, StateMachine, Time, Transport};
+use replica::{Applier, catch_panic};
 use tokio::sync::mpsc;
 
-use crate::disk::snapshots::{DiskSnapshots, TakeView, View};
+use crate::disk::snapshots::{CopyPools, DiskSnapshots, TakeView, View};
 use crate::driver::Driver;
 use crate::handle::request::Request;
 use crate::handle::ticket::ReadFn;
@@ -34,20 +34,20 @@ impl<S: StateMachine> DiskReads<S> {
         &self,
         checkpoints: Arc<dyn SnapshotStorage>,
         requests: mpsc::WeakUnboundedSender<Request<S>>,
+        pools: CopyPools,
     ) -> DiskSnapshots {
         let running = self.running.downgrade();
         let request_view: TakeView = Box::new(move || {
             let running = running.clone();
             let (read, receiver) = ReadFn::on_applier(|applier| take_view(applier, running));
             // If the node has stopped, the request is dropped, which closes the receiver.
-            let request = Request::Read { level: ReadLevel::AtLeast(Index::ZERO), read, bytes: 0 };
-            let _ = requests.upgrade().map(|requests| requests.send(request));
+            let _ = requests.upgrade().map(|requests| requests.send(Request::OnApplier(read)));
             Box::pin(async move {
                 let view = receiver.await.map_err(|_| STOPPED.to_owned())?;
                 view.map_err(|error| error.to_string())?.map_err(|failure| failure.0)
             })
         });
-        DiskSnapshots::new(checkpoints, self.database.directory(), self.pool.clone(), request_view)
+        DiskSnapshots::new(checkpoints, self.database.directory(), pools, request_view)
     }
 
     /// Waits for the reads and the exports in progress, because they keep the database open.
@@ -90,11 +90,11 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
                     let (take, held) =
                         (self.deadlines.share_read(ticket), (disk.database.clone(), disk.running.clone()));
                     disk.pool.run(move || {
-                        take().into_iter().for_each(|read| read.run_on(Ok(&held.0.view())));
+                        take().into_iter().for_each(|read| read.run_on(&held.0.view()));
                         drop(held);
                     });
                 }
-                (ReadFn::State(_), None) if !is_inline => {
+                _ if !is_inline && ticket.deadline < Time::MAX => {
                     reads.push(self.deadlines.share_with_worker(ticket));
                 }
                 _ => reads.push(ticket),

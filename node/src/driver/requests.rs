@@ -10,7 +10,7 @@ use tokio::task::yield_now;
 
 use crate::driver::{Driver, Stopping};
 use crate::handle::request::{LogRead, Request};
-use crate::handle::ticket::{ProposalTicket, ReadTicket};
+use crate::handle::ticket::{ProposalTicket, ReadFn, ReadTicket};
 
 /// Bytes of entries that a change stream reads at once.
 const LOG_READ_BYTES: usize = 1 << 20;
@@ -62,6 +62,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
                         ReadTicket { read, permit: issuer.permit(bytes), deadline },
                     );
                 }
+                Request::OnApplier(read) => self.run_on_applier(read),
                 // The caller may have stopped waiting.
                 Request::ReadLog { first, response } => drop(response.send(self.read_log(first))),
                 Request::Administer { admin_request, response } => match self.check_addresses(*admin_request)
@@ -96,6 +97,12 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             }
         }
         self.inputs.requests = requests;
+    }
+
+    /// Runs the node's own work on the thread of the state machine, without budget and deadline.
+    pub(super) fn run_on_applier(&mut self, read: ReadFn<S>) {
+        let ticket = ReadTicket { read, permit: self.inputs.issuer.permit(0), deadline: Time::MAX };
+        self.replica.direct_outputs().reads.push(ticket);
     }
 
     /// Returns a read of the applied entries from `first` on. The caller runs the read, so it never delays the driver.

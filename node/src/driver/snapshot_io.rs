@@ -3,17 +3,18 @@
 mod handle;
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
-use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 
 use consensus_api::{
     IncomingSnapshot, Index, NodeId, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, SnapshotReader, SnapshotStorage,
     SnapshotWriter, StorageError,
 };
 use futures::channel::mpsc::{self, UnboundedReceiver};
-use futures::channel::oneshot;
-use futures::future::{Either, select};
+use futures::future::{BoxFuture, Either};
+use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use replica::{Chunk, ChunkRead, ChunkWrite, panic_message};
 use tracing::Instrument;
@@ -63,9 +64,16 @@ pub(crate) struct SnapshotIo {
     /// Bytes of a frame that are available for a chunk and its membership.
     frame_bytes_max: usize,
     sending: BTreeMap<NodeId, Box<dyn SnapshotReader>>,
+    /// The snapshots that are being opened. Opening copies a state on disk, so it must not delay the other transfers.
+    opening: FuturesUnordered<BoxFuture<'static, (NodeId, Opened)>>,
+    /// The reads that wait for their snapshot to be opened.
+    waiting: BTreeMap<NodeId, ChunkRead>,
     /// The incoming snapshots by sender. Concurrent senders must not overwrite each other's chunks.
     receiving: BTreeMap<NodeId, Receiving>,
 }
+
+/// The result of opening the newest snapshot.
+type Opened = Result<Option<Box<dyn SnapshotReader>>, StorageError>;
 
 /// A snapshot that is being received.
 struct Receiving {
@@ -74,6 +82,11 @@ struct Receiving {
 }
 
 impl SnapshotIo {
+    fn new(snapshots: Arc<dyn SnapshotStorage>, frame_bytes_max: usize) -> Self {
+        let (sending, waiting, receiving) = Default::default();
+        Self { snapshots, frame_bytes_max, sending, opening: FuturesUnordered::new(), waiting, receiving }
+    }
+
     /// Spawns the task, and returns its handle and its reports. The task ends when the handle is dropped.
     pub(crate) fn spawn(
         snapshots: Arc<dyn SnapshotStorage>,
@@ -82,21 +95,9 @@ impl SnapshotIo {
         let (sender, mut requests) = mpsc::unbounded();
         let (report, reports) = mpsc::unbounded();
         let reporter = report.clone();
-        let mut chunks =
-            Self { snapshots, frame_bytes_max, sending: BTreeMap::new(), receiving: BTreeMap::new() };
-        let (open, closed) = oneshot::channel::<()>();
-        let closed = closed.shared();
+        let mut chunks = Self::new(snapshots, frame_bytes_max);
         let work = async move {
-            while let Some(request) = requests.next().await {
-                let outcome = if matches!(request, ChunkRequest::Read(_)) {
-                    // The first read of a state on disk waits for the driver, which may be waiting for the end of this task.
-                    match select(closed.clone(), pin!(chunks.execute(request))).await {
-                        Either::Left(_) => None,
-                        Either::Right((outcome, _)) => outcome,
-                    }
-                } else {
-                    chunks.execute(request).await
-                };
+            while let Some(outcome) = chunks.next(&mut requests).await {
                 // The node may have stopped meanwhile.
                 outcome.into_iter().for_each(|outcome| drop(reporter.unbounded_send(outcome)));
             }
@@ -108,13 +109,41 @@ impl SnapshotIo {
             }
         };
         let task = tokio::spawn(catch_panic.in_current_span());
-        (SnapshotIoHandle::new(sender, open, task), reports)
+        (SnapshotIoHandle::new(sender, task), reports)
+    }
+
+    /// Handles the next request or opened snapshot, and returns its report, if any. Returns `None` once the handle is dropped.
+    async fn next(&mut self, requests: &mut UnboundedReceiver<ChunkRequest>) -> Option<Option<ChunkReport>> {
+        let event = poll_fn(|cx| match self.opening.poll_next_unpin(cx) {
+            Poll::Ready(Some(opened)) => Poll::Ready(Either::Left(opened)),
+            Poll::Ready(None) | Poll::Pending => requests.poll_next_unpin(cx).map(Either::Right),
+        });
+        let (to, opened) = match event.await {
+            Either::Left(opened) => opened,
+            Either::Right(request) => return Some(self.execute(request?).await),
+        };
+        let Some(read) = self.waiting.remove(&to) else { return Some(None) };
+        let chunk = match opened {
+            Ok(newest) => {
+                self.sending.extend(newest.map(|newest| (to, newest)));
+                self.read(read).await
+            }
+            Err(error) => Err(error.to_string()),
+        };
+        Some(Some(ChunkReport::Read { to, chunk }))
     }
 
     async fn execute(&mut self, request: ChunkRequest) -> Option<ChunkReport> {
         Some(match request {
             ChunkRequest::Read(read) => {
                 let to = read.to;
+                if self.sending.get(&to).is_none_or(|reader| Some(reader.mark().index) != read.index) {
+                    let snapshots = self.snapshots.clone();
+                    self.sending.remove(&to);
+                    self.waiting.insert(to, read);
+                    self.opening.push(Box::pin(async move { (to, snapshots.latest().await) }));
+                    return None;
+                }
                 ChunkReport::Read { to, chunk: self.read(read).await }
             }
             ChunkRequest::Write(write) => match self.write(write).await {
@@ -123,6 +152,7 @@ impl SnapshotIo {
             },
             ChunkRequest::CloseOutgoing(to) => {
                 self.sending.remove(&to);
+                self.waiting.remove(&to);
                 return None;
             }
             ChunkRequest::CloseIncoming(from) => {
@@ -132,14 +162,9 @@ impl SnapshotIo {
         })
     }
 
-    /// Reads a chunk that fits into a frame. Opens the newest snapshot at the start of a transfer. It stays open after the last chunk,
-    /// because that chunk may be sent again.
+    /// Reads a chunk that fits into a frame. The snapshot stays open after the last chunk, because that chunk may be sent again.
     async fn read(&mut self, read: ChunkRead) -> Result<Chunk, String> {
         let ChunkRead { to, index, offset } = read;
-        if self.sending.get(&to).is_none_or(|reader| Some(reader.mark().index) != index) {
-            let newest = self.snapshots.latest().await.map_err(|error| error.to_string())?;
-            self.sending.insert(to, newest.ok_or("there is no snapshot")?);
-        }
         let reader = self.sending.get(&to).ok_or("there is no snapshot")?;
         if index.is_some_and(|index| index != reader.mark().index) {
             return Err("a newer snapshot has replaced it".to_owned());
@@ -211,9 +236,9 @@ mod tests {
                 block_on(writer.append(Bytes::from(vec![7; SNAPSHOT_CHUNK_BYTES_MAX]))).unwrap();
             }
             block_on(writer.finish()).unwrap();
-            let (sending, receiving) = (BTreeMap::new(), BTreeMap::new());
-            let mut chunks =
-                SnapshotIo { snapshots, frame_bytes_max: frame_bytes_max - 1024, sending, receiving };
+            let newest = block_on(snapshots.latest()).unwrap().unwrap();
+            let mut chunks = SnapshotIo::new(snapshots, frame_bytes_max - 1024);
+            chunks.sending.insert(NodeId(2), newest);
             let chunk = block_on(chunks.read(ChunkRead { to: NodeId(2), index: None, offset: 0 })).unwrap();
             assert!(!chunk.bytes.is_empty());
             assert!(chunk.bytes.len() <= SNAPSHOT_CHUNK_BYTES_MAX);

@@ -8,11 +8,12 @@ use std::fmt;
 use bytes::Bytes;
 use consensus_api::{ChangePosition, Entry, EntryKind, Error, Index, Payload, SessionOp, StateMachine};
 use futures::Stream;
-use replica::{ReadLevel, Skipped, Status};
+use replica::{Skipped, Status};
 use tokio::sync::oneshot;
 
 use crate::handle::Node;
 use crate::handle::request::Request;
+use crate::handle::ticket::ReadFn;
 
 /// A command that the state machine has applied.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -110,9 +111,12 @@ impl<S: StateMachine> Changes<S> {
             entries => entries?,
         };
         let Some(last) = entries.last().map(|entry| entry.index) else { return Ok(()) };
-        let level = ReadLevel::AtLeast(Index::ZERO);
-        let skipped =
-            self.node.with_applier(level, move |applier| applier.skipped().within(first..=last)).await?;
+        let (read, skipped) = ReadFn::on_applier(move |applier| applier.skipped().within(first..=last));
+        self.node.shared().send(Request::OnApplier(read))?;
+        let Ok(skipped) = skipped.await else {
+            return Err(self.node.shared().wait_until_stopped().await.into());
+        };
+        let skipped = skipped?;
         if skipped.known_after() >= first {
             return Err(self.compacted(skipped.known_after()));
         }

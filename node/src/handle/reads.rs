@@ -1,12 +1,16 @@
 //! The methods of [`Node`] that read beside the state machine: the read barrier, queries on a view, and the members with their labels.
 
-use consensus_api::{Error, Index, Member, Queryable, StateMachine};
-use futures::future::Either;
-use replica::{Applier, ReadLevel};
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+
+use consensus_api::{Error, Index, Member, Queryable, StateMachine, Time};
+use futures::future::{Either, select};
+use replica::ReadLevel;
 use tokio::sync::oneshot;
 
 use crate::handle::Node;
 use crate::handle::ticket::ReadFn;
+use crate::lock::lock;
 
 impl<S: StateMachine, D> Node<S, D> {
     /// Waits until this node's state is as recent as `level` requires, and returns an index that the state has reached. With
@@ -31,7 +35,8 @@ impl<S: StateMachine, D> Node<S, D> {
     /// # Errors
     /// As for [`read_at`](Self::read_at).
     pub async fn members_with_labels(&self, level: ReadLevel) -> Result<Vec<Member>, Error> {
-        self.with_applier(level, |applier| applier.members()).await
+        let (read, receiver) = ReadFn::on_applier(|applier| applier.members());
+        self.submit_read(level, read, receiver).await
     }
 
     /// Evaluates a query at `level`, as for a remote client. The query runs beside the state machine if the state is on disk, or if
@@ -57,24 +62,34 @@ impl<S: StateMachine, D> Node<S, D> {
     where
         S: Queryable,
     {
+        let deadline = self.shared().now() + self.shared().request_timeout;
         let read = move |state: &S| match state.view_for(&query) {
             Some(view) => Either::Left(move || evaluate(&view, query)),
             None => Either::Right(evaluate(state, query)),
         };
         match self.read_at(level, read).await? {
-            Either::Left(evaluate) => self.shared().pool.call(evaluate).await.map_err(|_| read_panicked()),
+            Either::Left(evaluate) => self.evaluate_on_pool(deadline, evaluate).await,
             Either::Right(answer) => Ok(answer),
         }
     }
 
-    /// Runs `read` on the thread of the state machine.
-    pub(crate) async fn with_applier<A: Send + 'static>(
+    /// Runs `evaluate` on the pool, unless no thread is free before `deadline`.
+    async fn evaluate_on_pool<A: Send + 'static>(
         &self,
-        level: ReadLevel,
-        read: impl FnOnce(&mut Applier<S>) -> A + Send + 'static,
+        deadline: Time,
+        evaluate: impl FnOnce() -> A + Send + 'static,
     ) -> Result<A, Error> {
-        let (read, receiver) = ReadFn::on_applier(read);
-        self.submit_read(level, read, receiver).await
+        let (shared, waiting) = (self.shared(), Arc::new(Mutex::new(Some(evaluate))));
+        // The queued job has only a weak reference, so the view is freed as soon as the caller stops waiting.
+        let job = Arc::downgrade(&waiting);
+        let take = move || job.upgrade().and_then(|waiting| lock(&waiting).take());
+        let evaluated = pin!(shared.pool.call(move || take().map(|evaluate| evaluate())));
+        let answer = match select(evaluated, pin!(shared.sleep(deadline.since(shared.now())))).await {
+            Either::Left((answer, _)) => answer,
+            Either::Right(((), _)) if lock(&waiting).take().is_some() => Ok(None),
+            Either::Right(((), evaluated)) => evaluated.await,
+        };
+        answer.map_err(|_| read_panicked())?.ok_or(Error::Lagging { waited: shared.request_timeout })
     }
 }
 

@@ -16,6 +16,7 @@ pub(crate) enum Request<S: StateMachine> {
     ProposeInSession { op: Box<SessionOp>, command: Bytes, waiter: Waiter<S::Response>, bytes: usize },
     Read { level: ReadLevel, read: ReadFn<S>, bytes: usize },
     Administer { admin_request: Box<AdminRequest>, response: oneshot::Sender<Result<(), Error>> },
+    OnApplier(ReadFn<S>),
     ReadLog { first: Index, response: oneshot::Sender<LogRead> },
     Members(oneshot::Sender<Membership>),
     Warn(String),
@@ -87,7 +88,7 @@ impl<S: StateMachine> Request<S> {
             Self::Propose { waiter, .. }
             | Self::ProposeBatch { waiter, .. }
             | Self::ProposeInSession { waiter, .. } => waiter.fail(error),
-            Self::Read { read, .. } => read.fail(error),
+            Self::Read { read, .. } | Self::OnApplier(read) => read.fail(error),
             Self::Administer { response, .. } => drop(response.send(Err(error))),
             Self::Snapshot(response) => drop(response.send(Err(error))),
             // The caller sees that its channel is closed.

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use consensus_api::database::LastError;
 use consensus_api::{
-    Clock, ClusterName, EngineName, Error, GroupId, Identity, NodeId, SnapshotStorage, StateMachine, Timing,
+    Clock, ClusterName, EngineName, Error, GroupId, Identity, NodeId, SnapshotStorage, StateMachine, Time,
+    Timing,
 };
 use replica::{NodeConfig, RUNTIME_GONE, SharedOrigin, Status};
 use tokio::sync::mpsc::UnboundedSender;
@@ -33,6 +34,7 @@ pub(crate) struct NodeShared<S: StateMachine> {
     pub(crate) batch_bytes_max: usize,
     pub(crate) status: SharedStatus,
     pub(crate) timing: Timing,
+    pub(crate) request_timeout: Duration,
     clock: Arc<dyn Clock>,
     /// The threads for queries on a view of the state.
     pub(crate) pool: Arc<Pool>,
@@ -81,10 +83,15 @@ impl<S: StateMachine> NodeShared<S> {
             batch_bytes_max: config.batch_bytes_max(),
             status,
             timing: config.timing(),
+            request_timeout: config.request_deadline,
             clock,
             pool,
             database_error,
         }
+    }
+
+    pub(crate) fn now(&self) -> Time {
+        self.clock.now()
     }
 
     /// Waits for `duration` on the node's clock.

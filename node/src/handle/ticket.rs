@@ -194,11 +194,11 @@ impl<S> ReadTicket<S> {
         }
     }
 
-    /// Runs a [`ReadFn::State`] on `state`, or passes the error to it.
-    pub(crate) fn run_on(self, state: Result<&S, Error>) {
+    /// Runs a [`ReadFn::State`] on `state`.
+    pub(crate) fn run_on(self, state: &S) {
         drop(self.permit);
         if let ReadFn::State(read) = self.read {
-            read(state);
+            read(Ok(state));
         }
     }
 

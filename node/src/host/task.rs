@@ -366,6 +366,7 @@ impl Drop for Task {
         drop(parts);
         shared.pools.machines.close();
         shared.pools.snapshots.close();
-        shared.pools.blocking.close();
+        shared.pools.reads.close();
+        shared.pools.files.close();
     }
 }

@@ -9,6 +9,7 @@ use replica::{Applier, NodeConfig, Replica};
 use tokio::runtime::Handle;
 use tracing::Instrument;
 
+use crate::disk::snapshots::CopyPools;
 use crate::driver::inputs::RequestReceiver;
 use crate::driver::reads::DiskReads;
 use crate::driver::status_publisher::{StatusPublisher, status_of};
@@ -20,7 +21,7 @@ use crate::handle::ticket::{ProposalTicket, ReadTicket};
 use crate::host::group_setup::GroupSetup;
 use crate::host::hosted_group::HostedGroup;
 use crate::metrics::Metrics;
-use crate::pool::{BLOCKING_THREADS, Pool};
+use crate::pool::{FILE_THREADS, Pool, Pools, READ_THREADS};
 use crate::worker::WorkerSetup;
 use crate::worker::placement::Placement;
 use crate::worker::port::{Threads, WorkerPort};
@@ -62,17 +63,21 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
             group_transport.map(|group_transport| group_transport.shared.budget.clone()),
         );
         let pools = group_transport.map(|group_transport| group_transport.shared.pools.clone());
-        let own_pool = || Pool::new("quorate-read", BLOCKING_THREADS, runtime.clone());
-        let pool = pools.as_ref().map_or_else(own_pool, |pools| pools.blocking.clone());
-        let threads = pools.map_or(Threads::Own(identity.node), Threads::Shared);
+        let own_pool = || Pool::new("quorate-read", READ_THREADS, runtime.clone());
+        let pool = pools.as_ref().map_or_else(own_pool, |pools| pools.reads.clone());
         let (publisher, status) =
             StatusPublisher::new(status_of(&replica, transport.peers()), replica.upgrade());
         let database = applier.database().cloned();
         let disk_reads = database.clone().map(|database| Box::new(DiskReads::new(database, pool.clone())));
         let transfer_storage = match &disk_reads {
-            Some(disk_reads) => Arc::new(disk_reads.snapshots(snapshots.clone(), requests.downgrade())),
+            Some(disk) => Arc::new(disk.snapshots(
+                snapshots.clone(),
+                requests.downgrade(),
+                copy_pools(pools.as_deref(), runtime),
+            )),
             None => snapshots.clone(),
         };
+        let threads = pools.map_or(Threads::Own(identity.node), Threads::Shared);
         let resources = Resources {
             snapshots: Arc::downgrade(&transfer_storage),
             clock: clock.clone(),
@@ -108,6 +113,15 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
         let (group, sender) = (group.unwrap_or(GroupId::ZERO), RequestSender { requests, budget });
         Ok(Node::new(NodeShared::new(&identity, group, origin, sender, status, &config, resources)))
     }
+}
+
+/// Returns the threads that copy a state on disk: those of the host, or threads of the node's own.
+fn copy_pools(host: Option<&Pools>, runtime: &Handle) -> CopyPools {
+    let Some(host) = host else {
+        let pool = Pool::new("quorate-files", FILE_THREADS, runtime.clone());
+        return CopyPools { exports: pool.clone(), chunks: pool };
+    };
+    CopyPools { exports: host.snapshots.clone(), chunks: host.files.clone() }
 }
 
 fn no_thread(_: std::io::Error) -> StartError {

@@ -21,7 +21,7 @@ use crate::host::shared::{Counts, HostShared, Peers, Settings};
 use crate::host::storage::{AnyStorage, ErasedStorage};
 use crate::host::task::Task;
 use crate::host::{Host, HostInner};
-use crate::pool::{BLOCKING_THREADS, Pool, Pools};
+use crate::pool::{FILE_THREADS, Pool, Pools, READ_THREADS};
 use crate::start::builder::{NoStorage, NoTransport, random_u64};
 use crate::start::choice::Choice;
 use crate::system_clock::SystemClock;
@@ -198,7 +198,8 @@ fn start(
         pools: Arc::new(Pools {
             machines,
             snapshots: pool("quorate-snapshot", SNAPSHOT_THREADS),
-            blocking: pool("quorate-read", BLOCKING_THREADS),
+            reads: pool("quorate-read", READ_THREADS),
+            files: pool("quorate-files", FILE_THREADS),
         }),
         budget: Arc::new(HostBudget::new(config.request_bytes_max)),
         counts: Counts::default(),

@@ -152,6 +152,7 @@ pub(crate) async fn lagging_member_gets_files_and_keeps_no_copy<E: Engine>() {
     let session = open_session(&nodes[0]).await;
     add_once(&nodes[0], session, 0, 20).await;
     nodes.push(site.start::<E>(3).await);
+    numbers(&nodes[2]).await;
     assert_eq!(add_once(&nodes[2], session, 0, 20).await, 21);
     assert!(numbers(&nodes[2]).await.into_iter().eq(0..21));
     assert!(site.state_directory(3).join("db-2/padding").exists(), "the files were not moved into place");
@@ -194,6 +195,28 @@ pub(crate) async fn initial_database_reaches_a_new_member<E: Engine>() {
     nodes[0].promote(2).await.unwrap();
     assert_eq!(numbers(&nodes[1]).await, [0, 1, 2]);
     stop(nodes).await;
+}
+
+pub(crate) async fn initial_files_changed_after_first_command_are_ignored<E: Engine>() {
+    let site = Site::new(&[1]);
+    let node = start_from::<E>(&site, 1, &[0]).await;
+    add_all(&node, 1..2).await;
+    node.shutdown().await;
+    let node = start_from::<E>(&site, 1, &[9]).await;
+    assert_eq!(numbers(&node).await, [0, 1]);
+    node.shutdown().await;
+}
+
+#[test]
+fn initial_files_deleted_before_first_command_keep_database() {
+    let site = Site::new(&[1]);
+    let initial = site.root.path().join("initial");
+    let open = || OnDisk::open_with_initial(site.state_directory(1), &initial, site.opener(1));
+    assert!(open().unwrap_err().to_string().contains("cannot be the initial database"));
+    DiskJobs::create(&initial, &[7]);
+    drop(open().unwrap());
+    fs::remove_file(initial.join("jobs.json")).unwrap();
+    assert_eq!(open().unwrap().jobs().numbers, [7]);
 }
 
 pub(crate) async fn initial_databases_that_differ_prevent_the_bootstrap<E: Engine>() {

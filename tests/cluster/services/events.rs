@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate::changes::{ChangeError, ChangePosition, Changes};
-use quorate::engine::Engine;
 use quorate::config::HostConfig;
+use quorate::engine::Engine;
 use quorate::local::{LocalNetwork, SharedMemoryLog};
 use quorate::machine::{Index, Member};
 use quorate::outbox::Delivery;
@@ -227,6 +227,7 @@ pub(crate) async fn outbox_across_failures_delivers_in_order_with_tokens<E: Engi
     survivor.read_barrier(ReadLevel::Linearizable).await.unwrap();
     wait_for(survivor, |jobs| jobs.outbox.is_empty()).await;
     let cluster = survivor.cluster_id().unwrap();
+    site.network.heal();
     stop(nodes).await;
     for task in tasks {
         assert!(matches!(task.await.unwrap(), quorate::Error::Stopped { .. }));
@@ -243,4 +244,19 @@ pub(crate) async fn outbox_across_failures_delivers_in_order_with_tokens<E: Engi
         "{deliveries:?}"
     );
     assert!(deliveries.last().unwrap().fencing_token > deliveries[0].fencing_token, "{deliveries:?}");
+}
+
+pub(crate) async fn outbox_with_slow_receiver_acknowledges_before_batch_ends<E: Engine>() {
+    let site = Site::new(&[1]);
+    let node = in_memory::<E, false>(&site, 1).await;
+    node.propose_batch((1..=200).map(Command::Emit)).await.unwrap();
+    let deliver = |_| async {
+        sleep(Duration::from_millis(50)).await;
+        Ok::<_, String>(())
+    };
+    tokio::select! {
+        stopped = node.deliver_outbox(deliver) => panic!("{stopped}"),
+        jobs = wait_for(&node, |jobs| jobs.outbox.len() < 200) => assert!(!jobs.outbox.is_empty()),
+    }
+    node.shutdown().await;
 }

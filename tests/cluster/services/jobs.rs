@@ -237,7 +237,7 @@ impl Site {
             config: NodeConfig::default()
                 .keep_bytes(0)
                 .keep_bytes_max(1 << 20)
-                .request_deadline(Duration::from_secs(60)),
+                .request_deadline(Duration::from_secs(20)),
             probes: Default::default(),
         }
     }

@@ -122,6 +122,7 @@ impl<S: StateMachine> Applier<S> {
         work: impl FnOnce(&mut Self, &mut Option<Execute<'_, S>>) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let Some(database) = self.database().cloned() else { return work(self, &mut None) };
+        let writes_all_records = self.disk.as_ref().is_some_and(|disk| disk.base_bytes.is_none());
         let (mut work, mut result, first) = (Some(work), None, self.applied.next());
         let committed = catch_panic(|| {
             database.commit(version.machine, &mut |execute| {
@@ -139,6 +140,8 @@ impl<S: StateMachine> Applier<S> {
             (None, Ok(())) => {
                 Err(Failure("`DiskStateMachine::apply` returned without applying its batch".to_owned()))
             }
+            // A database without durable records counts as new, and would be created again from its initial files.
+            (Some(Ok(())), Ok(())) if writes_all_records => self.flush(),
             (Some(Ok(())), Ok(())) => Ok(()),
         }
     }
@@ -264,8 +267,7 @@ impl<S: StateMachine> Applier<S> {
     /// Replaces all records in the database with the applier's state, durably.
     pub(super) fn rewrite_records(&mut self) -> Result<(), Failure> {
         self.disk.iter_mut().for_each(|disk| disk.base_bytes = None);
-        self.in_transaction(self.version, |_, _| Ok(()))?;
-        self.flush()
+        self.in_transaction(self.version, |_, _| Ok(()))
     }
 
     /// Returns the records of a new database.

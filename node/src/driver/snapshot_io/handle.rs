@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use consensus_api::{NodeId, Time};
 use futures::channel::mpsc::UnboundedSender;
-use futures::channel::oneshot;
 use tokio::task::JoinHandle;
 
 use crate::driver::snapshot_io::ChunkRequest;
@@ -18,8 +17,6 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(crate) struct SnapshotIoHandle {
     requests: UnboundedSender<ChunkRequest>,
-    /// Dropping this sender cancels the reads.
-    open: oneshot::Sender<()>,
     task: JoinHandle<()>,
     sending: BTreeSet<NodeId>,
     /// The senders of incoming snapshots, with the time of their last chunk.
@@ -27,17 +24,13 @@ pub(crate) struct SnapshotIoHandle {
 }
 
 impl SnapshotIoHandle {
-    pub(crate) const fn new(
-        requests: UnboundedSender<ChunkRequest>,
-        open: oneshot::Sender<()>,
-        task: JoinHandle<()>,
-    ) -> Self {
-        Self { requests, open, task, sending: BTreeSet::new(), receiving: BTreeMap::new() }
+    pub(crate) const fn new(requests: UnboundedSender<ChunkRequest>, task: JoinHandle<()>) -> Self {
+        Self { requests, task, sending: BTreeSet::new(), receiving: BTreeMap::new() }
     }
 
     /// Ends the task, and waits until it has closed all snapshots.
     pub(crate) async fn end(self) {
-        drop((self.requests, self.open));
+        drop(self.requests);
         let _ = self.task.await;
     }
 
@@ -86,7 +79,7 @@ mod tests {
     fn snapshot_after_transfer_ends_is_closed_once() {
         let (sender, mut receiver) = unbounded();
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        let mut handle = SnapshotIoHandle::new(sender, oneshot::channel().0, runtime.spawn(async {}));
+        let mut handle = SnapshotIoHandle::new(sender, runtime.spawn(async {}));
         for to in [2, 3].map(NodeId) {
             handle.send(Time(0), ChunkRequest::Read(ChunkRead { to, index: Some(Index(9)), offset: 0 }));
             receiver.try_recv().expect("the read request was sent");

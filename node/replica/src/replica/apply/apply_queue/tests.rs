@@ -147,3 +147,20 @@ fn first_snapshot_without_a_new_member_is_not_due() {
     queue.replace_first_entry();
     assert!(queue.begin_snapshot_if_due());
 }
+
+#[test]
+fn snapshot_interval_after_large_snapshot_grows_with_its_size() {
+    let mebibytes_until_due = |config: NodeConfig, snapshot_mebibytes: u64| {
+        let mut queue = ApplyQueue::new(&Arc::new(config), Index::ZERO);
+        queue.set_snapshot_bytes(snapshot_mebibytes << 20);
+        (1..).find(|_| {
+            queue.dispatch(1 << 20, queue.next());
+            queue.is_snapshot_due()
+        })
+    };
+    assert_eq!(mebibytes_until_due(NodeConfig::default(), 10), Some(64));
+    assert_eq!(mebibytes_until_due(NodeConfig::default(), 640), Some(640));
+    assert_eq!(mebibytes_until_due(NodeConfig::default().snapshot_every_entries(3), 640), Some(30));
+    assert_eq!(mebibytes_until_due(NodeConfig::default().snapshot_every_bytes(1 << 20), 60), Some(1));
+    assert_eq!(mebibytes_until_due(NodeConfig::default().snapshot_interval_grows(false), 640), Some(64));
+}
