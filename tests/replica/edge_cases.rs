@@ -111,7 +111,7 @@ pub(crate) fn read_with_hung_state_machine_times_out<E: Engine>() {
     for _ in 0..60 {
         pair.advance(Duration::from_millis(100));
     }
-    assert!(matches!(pair.failed_reads[..], [(9, Error::NoLeader { .. })]), "{:?}", pair.failed_reads);
+    assert!(matches!(pair.failed_reads[..], [(9, Error::Lagging { .. })]), "{:?}", pair.failed_reads);
 }
 
 /// The proposal reaches the replica after its deadline.

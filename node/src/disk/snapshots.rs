@@ -92,6 +92,11 @@ impl DiskSnapshots {
             let directory = OwnedDirectory::temporary(&owned_root)?;
             export(directory.path()).map_err(io::Error::other)?;
             let archive = Archive::of(directory.path(), prefix)?;
+            tracing::info!(
+                index = mark.index.0,
+                bytes = archive.len(),
+                "exported the database for a transfer or a backup"
+            );
             Ok(OnPool::new(Exported { mark, archive, directory }, owned_pool))
         };
         run(&self.export_pool, root, copy).await

@@ -110,6 +110,7 @@ impl<D: DiskStateMachine> Store<D> {
             Arc::new(self.files.install(staged.path(), replaced.number + 1, None, records)?);
         replaced.directory.make_obsolete();
         directory::remove_received(root, index);
+        tracing::info!(index = index.0, "replaced the database with a snapshot");
         Ok(())
     }
 }

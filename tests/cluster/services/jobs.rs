@@ -119,6 +119,7 @@ pub(crate) struct Probe {
     pub(crate) writes_commits: AtomicBool,
     pub(crate) fails_commands: AtomicBool,
     pub(crate) fails_opens: AtomicBool,
+    pub(crate) omits_padding: AtomicBool,
 }
 
 /// The content of a database.
@@ -191,8 +192,9 @@ impl DiskStateMachine for DiskJobs {
     fn export(&self) -> Result<Export, DiskError> {
         let content: Content = (self.jobs(), BTreeMap::new());
         let number = self.probe.exports.fetch_add(1, SeqCst);
+        let padding_bytes = if self.probe.omits_padding.load(SeqCst) { 0 } else { 3 << 20 };
         Ok(Export::new(move |directory| {
-            fs::write(directory.join("padding"), vec![number as u8; 3 << 20])?;
+            fs::write(directory.join("padding"), vec![number as u8; padding_bytes])?;
             Ok(fs::write(directory.join(FILE), serde_json::to_vec(&content)?)?)
         }))
     }

@@ -3,5 +3,7 @@
 pub(crate) mod disk;
 pub(crate) mod disk_recovery;
 pub(crate) mod events;
+#[cfg(feature = "raft")]
+mod formats;
 pub(crate) mod jobs;
 pub(crate) mod slow_apply;

@@ -126,6 +126,7 @@ fn other_messages() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
         ),
         (PeerMessage::ChunkAck { index, offset: 6 }, "07 0500000000000000 0600000000000000"),
         (PeerMessage::StoreQuery, "0a"),
+        (PeerMessage::Applied(index), "13 0500000000000000"),
         (PeerMessage::Hello, "0b 68656c6c6f206f6620636c7573746572 02 00000000000000000000000000000000"),
         (PeerMessage::Readmit { lost: StoreId(9) }, "0e 09000000000000000000000000000000"),
         (PeerMessage::SnapshotDelegated { to: node, least: index }, "0c 0500000000000000 0500000000000000"),
