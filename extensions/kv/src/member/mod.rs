@@ -1,10 +1,9 @@
-//! [`Member`]: runs a node, its listeners and the sweeper of expired keys on a dedicated thread.
+//! [`Member`]: runs a node and its listeners on a dedicated thread.
 
 mod client_port;
 pub(crate) mod discovery;
 pub(crate) mod http;
 pub(crate) mod options;
-mod sweeper;
 
 use std::error::Error;
 use std::fmt::Display;
@@ -17,7 +16,6 @@ use quorate::transport::{Peers, TcpListener as PeerListener};
 use quorate::{FileLog, Node, NodeId, StartError};
 use tokio::net::{TcpSocket, lookup_host};
 use tokio::runtime;
-use tokio::spawn;
 use tokio::sync::{oneshot, watch};
 use tokio::time::sleep;
 
@@ -25,7 +23,6 @@ use crate::console;
 use crate::credentials::LoadedCredentials;
 use crate::member::http::Http;
 use crate::member::options::{EngineChoice, MemberOptions};
-use crate::member::sweeper::{SweepTiming, sweep};
 use crate::server::serve;
 use crate::state::store::Store;
 use crate::units::is_loopback;
@@ -134,11 +131,8 @@ impl Member {
                 _ = status.wait_for(|status| status.stopped.is_some()) => {}
             }
         };
-        let sweeper =
-            spawn(node.supervise("the sweeper of expired keys", sweep(node.clone(), SweepTiming::DEFAULT)));
         let clients =
             serve(listener, encrypted.transpose()?, node.clone(), limits, passwords, stopped).await?;
-        sweeper.abort();
         let cause = node.status().stopped;
         // The shutdown completes the requests in flight. Their replies then need time to be sent.
         node.shutdown().await;

@@ -24,9 +24,9 @@ impl Expiries {
         Some(first.1)
     }
 
-    /// Returns the earliest expiry time and its key.
-    pub(crate) fn first(&self) -> Option<(LogTime, Bytes)> {
-        self.0.get_min().cloned()
+    /// Returns the earliest expiry time.
+    pub(crate) fn first(&self) -> Option<LogTime> {
+        self.0.get_min().map(|(expires_at, _)| *expires_at)
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -3,7 +3,7 @@
 //! **Keys expire by log time.** Log time advances only when a command is applied. So every replica expires a key at the same position in
 //! the log, also on replay. An expired key is invisible at once, and is removed lazily: each command reclaims up to
 //! `RECLAIMED_PER_COMMAND_MAX` keys, which bounds its cost. Replicas may differ in the expired keys that they still hold, so no response
-//! may depend on those keys.
+//! may depend on those keys. In an idle cluster, a timer removes them.
 //!
 //! **A query outside the log** also gets the wall clock of the serving node. That clock must not expire a key: if it runs ahead, the key
 //! would reappear on the next node, and reads would not be linearizable. So a query on a key that expires between log time and wall time
@@ -22,8 +22,11 @@ use super::snapshot::StoreSnapshot;
 
 /// Maximum number of expired keys that a command removes. Most commands add at most 1 key, so removal catches up.
 pub(crate) const RECLAIMED_PER_COMMAND_MAX: usize = 16;
-/// Maximum number of expired keys that a DBSIZE in the log removes. A background task proposes DBSIZE while no client writes.
+/// Maximum number of expired keys that a DBSIZE in the log removes. DBSIZE is the command of the store's timer.
 pub(crate) const RECLAIMED_BY_COUNT_MAX: usize = 1000;
+/// Time in milliseconds for which a key stays expired before the timer fires. The timer also removes the keys that have expired meanwhile,
+/// so an idle cluster writes 1 entry in this time, or 1 entry for `RECLAIMED_BY_COUNT_MAX` keys.
+pub(crate) const RECLAIM_DELAY_MS: u64 = 70_000;
 /// Maximum size in bytes of a response with several parts. A short command can request 1,000 large values, and every replica builds the
 /// response. A larger response is replaced by `Response::LeftOut`.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 32 << 20;
@@ -61,6 +64,11 @@ impl StateMachine for Store {
             Command::Step(step) => self.apply_step(step),
             Command::Transaction { watched, steps } => self.transact(&watched, steps),
         }
+    }
+
+    fn next_timer(&self) -> Option<(LogTime, Command)> {
+        let due = LogTime(self.expiries.first()?.0.saturating_add(RECLAIM_DELAY_MS));
+        Some((due, Step::Query(Query::Count).into()))
     }
 
     fn may_block(&self) -> bool {
@@ -170,11 +178,6 @@ impl Store {
     ) -> Result<Vec<(Bytes, Option<Value>)>, Undecided> {
         let lookup = |key: Bytes| Ok((key.clone(), self.get_decided(&key, now)?.cloned()));
         keys.into_iter().map(lookup).collect()
-    }
-
-    /// Returns the earliest expiry time among the stored keys, and its key. The time may be in the future.
-    pub(crate) fn next_expiry(&self) -> Option<(LogTime, Bytes)> {
-        self.expiries.first()
     }
 
     /// Returns the number of keys that have not expired by log time.

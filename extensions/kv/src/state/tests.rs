@@ -1,8 +1,11 @@
 //! Tests of the store: responses, expiry and snapshots.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use quorate::machine::{Index, LogTime, Snapshot};
-use quorate::{ApplyContext, StateMachine};
+use quorate::{ApplyContext, Node, StateMachine, local};
+use tokio::time::{sleep, timeout};
 
 use crate::protocol::limits::Limits;
 use crate::protocol::request::Request;
@@ -142,7 +145,6 @@ fn expired_keys_are_hidden_and_reclaimed_incrementally() {
     assert_eq!(test_store.apply_at(1_000_000, "KEYS *"), values(&[]));
 }
 
-/// The sweeper proposes DBSIZE to advance log time and to remove many expired keys at once.
 #[test]
 fn dbsize_with_expired_keys_reclaims_a_large_batch() {
     let mut test_store = TestStore::default();
@@ -151,12 +153,44 @@ fn dbsize_with_expired_keys_reclaims_a_large_batch() {
         test_store.apply_at(0, &format!("SET {number} v PX 12"));
     }
     test_store.apply_at(0, "SET stays v");
-    assert_eq!(test_store.store.next_expiry(), Some((LogTime(12), "0".into())));
     for cleared in 1..=2 {
         assert_eq!(test_store.apply_at(100, "DBSIZE"), ONE);
         assert_eq!(test_store.store.keys.len(), 1 + many - cleared * RECLAIMED_BY_COUNT_MAX);
     }
-    assert_eq!(test_store.store.next_expiry(), None);
+}
+
+#[test]
+fn timer_in_idle_store_fires_once_per_delay() {
+    let mut test_store = TestStore::default();
+    test_store.apply_at(0, "SET stays v");
+    assert_eq!(test_store.store.next_timer(), None);
+    for second in 1..=200 {
+        test_store.apply_at(0, &format!("SET {second} v EX {second}"));
+    }
+    let (mut store, mut fired) = (test_store.store, Vec::new());
+    while let Some((time, command)) = store.next_timer().filter(|_| fired.len() < 10) {
+        store.apply(ApplyContext { index: Index(1000), offset: 0, time }, command);
+        fired.push(time.0 / 1000);
+    }
+    assert_eq!((fired, store.keys.len()), (vec![71, 142, 213], 1));
+}
+
+#[tokio::test]
+async fn timer_in_idle_cluster_removes_expired_keys_everywhere() {
+    // These keys expired in 1970.
+    let mut initial = TestStore::default();
+    for number in 0..=RECLAIMED_BY_COUNT_MAX * 2 {
+        initial.apply_at(0, &format!("SET {number} v PX 1"));
+    }
+    let nodes: [Node<Store>; 3] = local::cluster(|| initial.store.clone()).unwrap();
+    for node in nodes {
+        let emptied = async {
+            while node.read(|store| store.keys.len()).await != Ok(0) {
+                sleep(Duration::from_millis(5)).await;
+            }
+        };
+        timeout(Duration::from_secs(60), emptied).await.expect("the expired keys are removed");
+    }
 }
 
 /// A member that was restored from a snapshot holds no expired keys. Other members may hold some, but must respond in the same way.

@@ -122,7 +122,7 @@ fn memory_after_flushall_is_released() {
     wait_for("the memory to be released", || (resident(&cluster, 1) < full / 2).then_some(()));
 }
 
-/// No client reads or writes after the EXPIRE commands. The sweeper removes the keys a minute after they have expired.
+/// No client reads or writes after the EXPIRE commands. The store's timer removes the keys 70 s after they have expired.
 #[cfg(target_os = "linux")]
 #[test]
 #[ignore = "waits for a minute"]
@@ -142,6 +142,6 @@ fn memory_of_expired_keys_in_idle_cluster_is_released() {
         expire_all.cmd("EXPIRE").arg(key).arg(1);
     });
     wait_for("the TTLs to be set", || expire_all.query::<Vec<usize>>(&mut connection).ok());
-    sleep(Duration::from_secs(60));
+    sleep(Duration::from_secs(70));
     wait_for("the memory to be released", || (resident(&cluster, 1) < full / 2).then_some(()));
 }
