@@ -24,7 +24,8 @@ use crate::protocol::limits::Limits;
 use crate::protocol::reply::Reply;
 use crate::protocol::request::{Request, truncated};
 use crate::protocol::transaction::{Transaction, exec_reply};
-use crate::state::command::{Command, Response, Step};
+use crate::server::query::{TimedQuery, advance_log_time};
+use crate::state::command::{Command, Query, Response, Step};
 use crate::state::store::Store;
 
 /// Timeout for closing the session. An unclosed session expires later.
@@ -108,11 +109,7 @@ impl CommandRunner {
             Request::Ready(reply) | Request::Rejected(reply) | Request::Abort(reply) => reply,
             Request::Step(step) => self.execute(&step.into()).await.unwrap_or_else(|reply| reply),
             Request::Query(query, reply_format) => {
-                let response = match self.client.query(&query).await {
-                    Ok(Some(response)) => Ok(response),
-                    Ok(None) => self.submit(&Step::Query(query).into()).await,
-                    Err(error) => Err(self.explained(error)),
-                };
+                let response = self.query(query).await;
                 response.map_or_else(identity, |response| reply_format.reply(response, wall_time()))
             }
             Request::Composed(composed) => {
@@ -137,6 +134,24 @@ impl CommandRunner {
                 ))
             }
         }
+    }
+
+    /// Evaluates `query`. If the expiry of a key is undecided, the log decides it.
+    async fn query(&self, query: Query) -> Result<Response, Reply> {
+        let answer = self.client.query(&TimedQuery::AtWallTime(query.clone())).await;
+        if let Some(response) = answer.map_err(|error| self.explained(error))? {
+            return Ok(response);
+        }
+        if query.visits_range() {
+            self.submit(&advance_log_time()).await?;
+            match self.client.query(&TimedQuery::AtLogTime(query.clone())).await {
+                Ok(Some(response)) => return Ok(response),
+                // A release before 0.1.2 evaluates a query at log time only in the log.
+                Ok(None) | Err(Error::Refused { .. }) => {}
+                Err(error) => return Err(self.explained(error)),
+            }
+        }
+        self.submit(&Step::Query(query).into()).await
     }
 
     async fn execute(&self, command: &Command) -> Result<Reply, Reply> {

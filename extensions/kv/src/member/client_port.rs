@@ -5,22 +5,10 @@ use std::path::PathBuf;
 use clap::Args;
 use quorate::client::{ClientAccess, Permission, Secret};
 use quorate::config::ClientListenerConfig;
-use quorate::{ClientListener, Node, Queryable};
+use quorate::{ClientListener, Node};
 
-use crate::clock::wall_time;
 use crate::protocol::limits::Limits;
-use crate::state::command::{Query, Response};
 use crate::state::store::Store;
-
-impl Queryable for Store {
-    type Query = Query;
-    /// `None` if a key has expired by the wall clock, but not yet by log time. The client then sends the query through the log.
-    type Answer = Option<Response>;
-
-    fn query(&self, query: Query) -> Option<Response> {
-        self.evaluate(&query, wall_time()).ok()
-    }
-}
 
 /// The command-line options for the secrets of the client port.
 #[derive(Clone, Default, Debug, Args)]

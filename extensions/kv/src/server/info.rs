@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate::machine::Index;
 use quorate::{Node, ReadLevel};
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use crate::protocol::admin;
@@ -80,11 +81,16 @@ const COUNT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Appends the keyspace section to the INFO reply `text`. Reads only the local state.
 pub(crate) async fn with_keyspace(node: Node<Store>, text: Bytes) -> Reply {
+    // Counting visits the expired keys that are still stored, so it runs on a copy.
+    let count = async {
+        let store = node.read_at(ReadLevel::AtLeast(Index::ZERO), Store::clone).await.ok()?;
+        spawn_blocking(move || store.counts()).await.ok()
+    };
     // The store is unavailable while the member restores a snapshot.
-    let counted = timeout(COUNT_TIMEOUT, node.read_at(ReadLevel::AtLeast(Index::ZERO), Store::counts)).await;
+    let counted = timeout(COUNT_TIMEOUT, count).await;
     // As in Redis, an empty database is omitted.
     let database = match counted {
-        Ok(Ok((keys @ 1.., with_ttl))) => format!("db0:keys={keys},expires={with_ttl},avg_ttl=0\r\n"),
+        Ok(Some((keys @ 1.., with_ttl))) => format!("db0:keys={keys},expires={with_ttl},avg_ttl=0\r\n"),
         _ => String::new(),
     };
     let separator = if text.is_empty() { "" } else { "\r\n" };

@@ -8,6 +8,7 @@ pub(crate) mod handshake;
 mod info;
 pub(crate) mod passwords;
 mod pipeline;
+pub(crate) mod query;
 pub(crate) mod session;
 mod unauthenticated;
 

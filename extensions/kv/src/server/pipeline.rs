@@ -9,6 +9,7 @@
 //!   write that was sent after it.
 //! * **WATCH and a [`ReadModifyWrite`](crate::protocol::read_modify_write::ReadModifyWrite) run exclusively.** Their read must see all
 //!   earlier commands, so they wait for those commands. Later commands wait for them.
+//! * **KEYS, SCAN and DBSIZE also run exclusively.** They may be slow, so they [stay out of the log](super::query).
 //!
 //! Replies are sent in the order of the commands.
 
@@ -31,6 +32,7 @@ use crate::protocol::reply_format::ReplyFormat;
 use crate::protocol::request::Request;
 use crate::protocol::transaction::{Queue, QueuedReply, TransactionControl, exec_reply};
 use crate::server::info::with_keyspace;
+use crate::server::query::read_range;
 use crate::state::command::{Command, Query, Response, Step};
 use crate::state::store::{Store, Undecided};
 
@@ -79,8 +81,8 @@ enum ReadBatch {
         count: usize,
         read: PendingResult<Outcome>,
     },
-    /// A WATCH or a read-modify-write, which like a read holds back later commands. Yields the log index of its write, its reply, and the
-    /// keys to watch.
+    /// A WATCH, a read-modify-write or a range query, which like a read holds back later commands. Yields the log index of its write, its
+    /// reply, and the keys to watch.
     Exclusive(PendingResult<(Index, Reply, Vec<Watched>)>),
 }
 
@@ -123,6 +125,16 @@ impl Pipeline {
     pub(crate) fn try_start(&mut self, cx: &mut Context<'_>, request: Request) -> Result<(), Request> {
         let ReadBatch::Collecting(batch) = &mut self.batch else { return Err(request) };
         match request {
+            Request::Query(query, reply_format) if query.visits_range() => {
+                if !batch.is_empty() || !self.slots.is_empty() {
+                    return Err(Request::Query(query, reply_format));
+                }
+                let (node, level) = (self.node.clone(), self.level.of_node(self.written));
+                self.batch = ReadBatch::Exclusive(Box::pin(async move {
+                    let response = read_range(&node, level, query).await?;
+                    Ok((Index::ZERO, reply_format.reply(response, wall_time()), Vec::new()))
+                }));
+            }
             Request::Query(query, reply_format) if self.proposals > 0 => {
                 self.propose(cx, Step::Query(query).into(), Conversion::Single(reply_format));
             }

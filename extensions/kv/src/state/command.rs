@@ -113,6 +113,13 @@ pub enum Query {
     Type(Bytes),
 }
 
+impl Query {
+    /// Returns whether the cost of the query can grow with the store. SCAN and DBSIZE visit the expired keys that are still stored.
+    pub(crate) const fn visits_range(&self) -> bool {
+        matches!(self, Self::Keys(_) | Self::Scan { .. } | Self::Count)
+    }
+}
+
 /// The unit of a TTL.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Unit {

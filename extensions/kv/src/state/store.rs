@@ -7,7 +7,8 @@
 //!
 //! **A query outside the log** also gets the wall clock of the serving node. That clock must not expire a key: if it runs ahead, the key
 //! would reappear on the next node, and reads would not be linearizable. So a query on a key that expires between log time and wall time
-//! fails with `Undecided`. The server then proposes the query, which advances log time, and the response is valid on every node.
+//! fails with `Undecided`. The server then advances log time with a proposal, and evaluates the query at log time. That response is valid
+//! on every node.
 
 use bytes::Bytes;
 use quorate::machine::{Failure, LogTime};
@@ -30,8 +31,8 @@ pub(crate) const RECLAIM_DELAY_MS: u64 = 70_000;
 /// Maximum size in bytes of a response with several parts. A short command can request 1,000 large values, and every replica builds the
 /// response. A larger response is replaced by `Response::LeftOut`.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 32 << 20;
-/// Maximum number of keys for applying commands on the node's task. With more keys, KEYS and FLUSHALL would delay heartbeats, so the store
-/// moves to its own thread.
+/// Maximum number of keys for applying commands on the node's task. With more keys, FLUSHALL and a KEYS in a transaction would delay
+/// heartbeats, so the store moves to its own thread.
 pub(crate) const INLINE_KEYS_MAX: usize = 100_000;
 
 /// The replicated key-value state. The trees are copy-on-write, so cloning is cheap.

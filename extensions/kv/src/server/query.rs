@@ -1,0 +1,89 @@
+//! [`TimedQuery`]: a query outside the log, for `kv client` and for the queries that [visit a range](Query::visits_range) of keys.
+//!
+//! A range query runs on a copy of the store, beside the writes. It stays out of the log even if an expiry is undecided, because every
+//! replica would evaluate it between 2 writes. Instead, [`advance_log_time`] decides the expiry, and the query is repeated at log time.
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use quorate::machine::{Payload, PayloadError};
+use quorate::{Error, Node, Queryable, ReadLevel};
+
+use crate::clock::wall_time;
+use crate::state::command::{Command, Query, Response, Step};
+use crate::state::store::Store;
+
+/// Maximum number of keys that a query visits between 2 commands. For so few keys, another thread would cost more than it saves.
+const INLINE_VISITS_MAX: usize = 1000;
+/// The first byte of an encoded [`TimedQuery::AtLogTime`]. No encoded [`Query`] begins with it, so releases before 0.1.2 reject the query.
+const AT_LOG_TIME: u8 = 0x7f;
+
+/// A query, and the clock by which keys expire for it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum TimedQuery {
+    /// A query that has no answer if a key has expired by the wall clock, but not yet by log time. Encoded as the plain query.
+    AtWallTime(Query),
+    /// A query that always has an answer. It must read a state that includes an [`advance_log_time`] of the same request.
+    AtLogTime(Query),
+}
+
+impl Payload for TimedQuery {
+    fn encode(&self, out: &mut BytesMut) -> Result<(), PayloadError> {
+        let (Self::AtWallTime(query) | Self::AtLogTime(query)) = self;
+        if matches!(self, Self::AtLogTime(_)) {
+            out.put_u8(AT_LOG_TIME);
+        }
+        query.encode(out)
+    }
+
+    fn decode(mut bytes: Bytes) -> Result<Self, PayloadError> {
+        if bytes.first() != Some(&AT_LOG_TIME) {
+            return Query::decode(bytes).map(Self::AtWallTime);
+        }
+        bytes.advance(1);
+        Query::decode(bytes).map(Self::AtLogTime)
+    }
+}
+
+impl Queryable for Store {
+    type Query = TimedQuery;
+    type Answer = Option<Response>;
+
+    fn query(&self, query: TimedQuery) -> Option<Response> {
+        match query {
+            TimedQuery::AtWallTime(query) => self.evaluate(&query, wall_time()).ok(),
+            TimedQuery::AtLogTime(query) => self.evaluate(&query, self.time).ok(),
+        }
+    }
+
+    fn view_for(&self, query: &TimedQuery) -> Option<Self> {
+        let (TimedQuery::AtWallTime(query) | TimedQuery::AtLogTime(query)) = query;
+        let has_expired_keys = || self.expiries.first().is_some_and(|first| first <= self.time);
+        let is_slow = match query {
+            Query::Keys(_) => true,
+            Query::Scan { count, .. } if *count > INLINE_VISITS_MAX as u64 => true,
+            query => query.visits_range() && has_expired_keys(),
+        };
+        (is_slow && self.keys.len() > INLINE_VISITS_MAX).then(|| self.clone())
+    }
+}
+
+/// Returns a command that only advances log time. Every release can apply it.
+pub(crate) fn advance_log_time() -> Command {
+    Step::Query(Query::Exists(Vec::new())).into()
+}
+
+/// Evaluates a range query without delaying writes.
+pub(crate) async fn read_range(
+    node: &Node<Store>,
+    level: ReadLevel,
+    query: Query,
+) -> Result<Response, Error> {
+    if let Some(response) = node.query(level, TimedQuery::AtWallTime(query.clone())).await? {
+        return Ok(response);
+    }
+    let (index, _) = node.propose_indexed(advance_log_time()).await?;
+    let response = node.query(ReadLevel::AtLeast(index), TimedQuery::AtLogTime(query)).await?;
+    Ok(response.expect("no expiry is undecided at log time"))
+}
+
+#[cfg(test)]
+mod tests;
