@@ -179,3 +179,15 @@ fn client_stdin_executes_lines_and_transaction_in_order() {
     let summary = String::from_utf8_lossy(&exit.stderr).into_owned();
     assert!(!exit.status.success() && summary.contains("1 of 9 commands ended with an error"), "{summary}");
 }
+
+/// The cluster is idle, so the key has expired by the wall clock, but not by log time.
+#[test]
+fn keys_with_undecided_expiry_omits_expired_key() {
+    let cluster = Cluster::start_with(&SESSIONS);
+    for words in [&["SET", "stays", "v"][..], &["SET", "expires", "v", "PX", "1"]] {
+        assert_eq!(client(&cluster, words).as_deref().map(str::trim), Ok("OK"));
+    }
+    wait_for("the key to expire", || {
+        (client(&cluster, &["KEYS", "*"]).ok()?.trim() == "stays").then_some(())
+    });
+}
