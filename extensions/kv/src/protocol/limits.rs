@@ -14,7 +14,8 @@ pub(crate) struct Limits {
     /// Maximum size of a value, in bytes.
     #[arg(long, default_value_t = Self::default().value_bytes_max, value_name = "BYTES", value_parser = positive_bytes)]
     pub value_bytes_max: usize,
-    /// Maximum size of a command with all its arguments, in bytes. A client that sends a larger command is disconnected.
+    /// Maximum size of a command with all its arguments, in bytes. A larger command gets an error. The client is also
+    /// disconnected if the command is larger than a SET with the largest key and value.
     #[arg(long, default_value_t = Self::default().request_bytes_max, value_name = "BYTES", value_parser = command_bytes)]
     pub request_bytes_max: usize,
     /// Maximum number of connected clients. A further client gets an error and is disconnected.
@@ -55,6 +56,9 @@ fn at_least(least: usize, number: usize) -> Result<usize, String> {
 /// Maximum size of a replicated value in bytes: the node's limit for a command, minus the other fields of the command.
 const REPLICATED_BYTES_MAX: usize = (8 << 20) - 1024;
 
+/// Maximum size in bytes of a SET without its key and value: the name, the options and the RESP framing.
+const SET_OVERHEAD_BYTES: usize = 1024;
+
 /// A connection limit that is lowered below this number is logged even if the operator did not set `--connections-max`.
 const FEW_CONNECTIONS: usize = 1000;
 
@@ -67,6 +71,14 @@ impl Limits {
     pub(crate) fn effective(self) -> (Self, Vec<String>) {
         // A system that reports no limit is treated as unlimited.
         self.within(rlimit::increase_nofile_limit(u64::MAX).unwrap_or(u64::MAX))
+    }
+
+    /// Returns the size in bytes up to which a command is read to its end, so that the connection survives its rejection. A client that
+    /// respects the limits of keys and values is thus never disconnected for a SET.
+    pub(crate) fn input_bytes_max(&self) -> usize {
+        let key_bytes = self.key_bytes_max.min(self.request_bytes_max);
+        let set_bytes = key_bytes.saturating_add(self.value_bytes_max).saturating_add(SET_OVERHEAD_BYTES);
+        set_bytes.max(self.request_bytes_max)
     }
 
     fn within(self, files: u64) -> (Self, Vec<String>) {
@@ -82,8 +94,7 @@ impl Limits {
                 effective_limits.connections_max, self.connections_max
             ));
         }
-        // A value cannot be larger than a command. A cap of `request_bytes_max` leaves no space for the command's name, key and RESP framing.
-        // So a SET of a value at that cap is a protocol error, and the client is disconnected.
+        // A value cannot be larger than a command.
         let value_bytes_max = self.request_bytes_max.min(REPLICATED_BYTES_MAX);
         effective_limits.value_bytes_max = value_bytes_max.min(self.value_bytes_max);
         if effective_limits.value_bytes_max < self.value_bytes_max {

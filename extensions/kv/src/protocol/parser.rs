@@ -12,6 +12,8 @@ use redis_protocol::resp2::types::RangeFrame;
 use thiserror::Error;
 
 use crate::protocol::inline;
+use crate::protocol::limits::Limits;
+use crate::protocol::reply::Reply;
 use crate::state::integer;
 
 /// Maximum number of words in a command.
@@ -38,6 +40,10 @@ pub(crate) struct ProtocolError(String);
 #[derive(Debug)]
 pub(crate) struct Parser {
     request_bytes_max: usize,
+    /// Maximum size in bytes of a command that is parsed. At least `request_bytes_max`.
+    input_bytes_max: usize,
+    /// Whether the last complete command exceeds `request_bytes_max`.
+    is_oversized: bool,
     /// Whether the stricter limits for a client without a password apply.
     pub is_unauthenticated: bool,
     /// The announced number of words of the current array. `None` between commands.
@@ -49,9 +55,11 @@ pub(crate) struct Parser {
 }
 
 impl Parser {
-    pub(crate) fn new(request_bytes_max: usize) -> Self {
+    pub(crate) fn new(limits: &Limits) -> Self {
         Self {
-            request_bytes_max,
+            request_bytes_max: limits.request_bytes_max,
+            input_bytes_max: limits.input_bytes_max(),
+            is_oversized: false,
             is_unauthenticated: false,
             announced: None,
             word_ranges: Vec::new(),
@@ -68,6 +76,7 @@ impl Parser {
         words.clear();
         words.shrink_to(WORDS_KEPT);
         while words.is_empty() {
+            self.is_oversized = false;
             let is_complete = match (self.announced, input.first()) {
                 (None, None) => false,
                 (None, Some(b'*')) => self.parse_array_header(input)? && self.parse_strings(input, words)?,
@@ -79,6 +88,11 @@ impl Parser {
             }
         }
         Ok(true)
+    }
+
+    /// Returns the error for the command that [`next`](Self::next) has just returned, if that command is too large.
+    pub(crate) fn rejection(&self) -> Option<Reply> {
+        self.is_oversized.then(|| Reply::error(format!("ERR {}", self.size_limit())))
     }
 
     /// Parses an array header such as `*3\r\n`. Returns `false` if more input is needed.
@@ -120,6 +134,7 @@ impl Parser {
             }
         }
         self.check_command_size(self.position)?;
+        self.is_oversized = self.position > self.request_bytes_max;
         let command = input.split_to(self.position).freeze();
         words.extend(self.word_ranges.drain(..).map(|position| command.slice(position)));
         self.word_ranges.shrink_to(WORDS_KEPT);
@@ -138,11 +153,11 @@ impl Parser {
         if self.is_unauthenticated && bytes > LINE_BYTES_MAX {
             return Err(ProtocolError("unauthenticated command length".into()));
         }
-        if bytes <= self.request_bytes_max {
-            return Ok(());
-        }
-        let bytes_max = self.request_bytes_max;
-        Err(ProtocolError(format!("a command is limited to {bytes_max} bytes (--request-bytes-max)")))
+        if bytes <= self.input_bytes_max { Ok(()) } else { Err(ProtocolError(self.size_limit())) }
+    }
+
+    fn size_limit(&self) -> String {
+        format!("a command is limited to {} bytes (--request-bytes-max)", self.request_bytes_max)
     }
 }
 

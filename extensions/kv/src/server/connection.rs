@@ -93,7 +93,7 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
             session,
             transaction: Transaction::default(),
             pipeline: Pipeline::new(server.node.clone()),
-            parser: Parser::new(server.limits.request_bytes_max),
+            parser: Parser::new(&server.limits),
             input: BytesMut::new(),
             words: Vec::new(),
             held_back: None,
@@ -194,7 +194,10 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
             }
             Ok(true) => {
                 self.server.commands.fetch_add(1, Ordering::Relaxed);
-                let request = self.session.admit(Request::parse(&self.words, &self.server.limits));
+                let request = match self.parser.rejection() {
+                    Some(reply) => Request::Rejected(reply),
+                    None => self.session.admit(Request::parse(&self.words, &self.server.limits)),
+                };
                 let bytes = self.words.iter().map(Bytes::len).sum();
                 // Releases the slices of the input buffer, so that the buffer can be reused.
                 self.words.clear();

@@ -85,3 +85,19 @@ fn client_over_limit_gets_error() {
     drop(admitted);
     wait_for("a free connection slot", || cluster.connect(1).ok());
 }
+
+/// `--value-bytes-max` is lowered to `--request-bytes-max`, which leaves no space for the rest of a SET.
+#[test]
+fn set_with_value_at_request_limit_gets_error_without_disconnect() {
+    let cluster = Cluster::start_with(&["--request-bytes-max", "100000"]);
+    let mut connection = cluster.connect(1).expect("all members serve");
+    let mut query = |words: &[&str]| -> RedisResult<String> { command(words).query(&mut connection) };
+    let (key, value) = ("k".repeat(64 << 10), "v".repeat(100_000));
+    for key in ["k", &key] {
+        let error = query(&["SET", key, &value]).expect_err("the command exceeds the limit").to_string();
+        assert!(error.contains("a command is limited to 100000 bytes"), "{error}");
+        assert_eq!(query(&["PING"]), Ok("PONG".to_owned()));
+    }
+    assert_eq!(query(&["EXISTS", "k"]), Ok("0".to_owned()));
+    assert_eq!(query(&["SET", "k", &value[100..]]), Ok("OK".to_owned()));
+}

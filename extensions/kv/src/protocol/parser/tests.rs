@@ -3,6 +3,11 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::{HEADER_BYTES_MAX, LINE_BYTES_MAX, Parser};
+use crate::protocol::limits::Limits;
+
+fn parser() -> Parser {
+    Parser::new(&Limits { request_bytes_max: 1 << 20, value_bytes_max: 1 << 10, ..Limits::default() })
+}
 
 /// Parses `bytes` in a single piece. Returns the commands, and the error that follows them, if any.
 fn parse(bytes: &[u8]) -> (Vec<Vec<Bytes>>, Option<String>) {
@@ -10,7 +15,7 @@ fn parse(bytes: &[u8]) -> (Vec<Vec<Bytes>>, Option<String>) {
 }
 
 fn parse_in_pieces(bytes: &[u8], piece: usize) -> (Vec<Vec<Bytes>>, Option<String>) {
-    let mut parser = Parser::new(1 << 20);
+    let mut parser = parser();
     let (mut input, mut words, mut commands) = (BytesMut::new(), Vec::new(), Vec::new());
     for piece in bytes.chunks(piece) {
         input.put_slice(piece);
@@ -81,7 +86,7 @@ fn parse_oversized_command_fails_before_buffering() {
 #[test]
 fn parse_unauthenticated_applies_stricter_limits() {
     let unauthenticated = |bytes: &[u8]| {
-        let mut parser = Parser { is_unauthenticated: true, ..Parser::new(1 << 20) };
+        let mut parser = Parser { is_unauthenticated: true, ..parser() };
         parser.next(&mut BytesMut::from(bytes), &mut Vec::new()).map_err(|error| error.to_string())
     };
     let string = |bytes: usize| format!("*1\r\n${bytes}\r\n{}\r\n", "x".repeat(bytes));
