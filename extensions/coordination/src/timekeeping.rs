@@ -1,4 +1,12 @@
 //! Background tasks that run alongside a node: [`keep_time`] advances the lease clock, and [`compact_periodically`] compacts the history.
+//!
+//! The lease clock cannot use the node's timers, for 3 reasons:
+//!
+//! * A timer is due in log time, which may jump when wall clocks differ. A lease would then end early.
+//! * Log time advances while there is no leader, and the lease clock must stand still then.
+//! * A store that measures time records no log time, so a due time cannot be derived from a snapshot.
+//!
+//! The store's timer only ends the leases that have already expired by the lease clock.
 
 use std::time::Duration;
 

@@ -11,7 +11,7 @@ mod write_txn;
 
 use std::io::Read;
 
-use consensus_api::{ApplyContext, Failure, StateMachine};
+use consensus_api::{ApplyContext, Failure, LogTime, StateMachine};
 
 use crate::command::{Answer, Command, Done};
 use crate::contents::Contents;
@@ -26,7 +26,7 @@ use crate::watch::Watches;
 
 /// Number of compacted events that each command reclaims, in addition to twice the number of events that it creates.
 const RECLAIMED_MIN: usize = 32;
-/// Maximum number of leases that expire per command. Later commands expire the remaining leases.
+/// Maximum number of leases that expire per command. The store's timer expires the remaining leases.
 const EXPIRATIONS_MAX: usize = 100;
 
 /// The replicated [`StateMachine`]: keys with their history, and leases.
@@ -61,6 +61,17 @@ impl StateMachine for Store {
         self.contents.reclaim(RECLAIMED_MIN + 2 * created);
         self.watches.dispatch(&self.contents);
         response
+    }
+
+    /// Returns a timer that is due at once while more leases have expired than the last command could end.
+    ///
+    /// The timer never advances the lease clock, so [`keep_time`](crate::keep_time) is still needed. A timer counts log time, which follows
+    /// wall clocks and may jump, so a lease could end early. Only a member can measure the time that has really passed, and the command of a
+    /// timer cannot carry a measurement.
+    fn next_timer(&self) -> Option<(LogTime, Command)> {
+        // A tick would advance a lease clock that still follows log time.
+        let has_backlog = self.leases.is_measured() && self.leases.first_expired().is_some();
+        has_backlog.then_some((LogTime::ZERO, Command::Tick))
     }
 
     fn snapshot(&self) -> StoreSnapshot {

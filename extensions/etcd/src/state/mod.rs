@@ -199,6 +199,10 @@ impl StateMachine for State {
         }
     }
 
+    fn next_timer(&self) -> Option<(LogTime, Command)> {
+        self.store.next_timer().map(|(due, command)| (due, Command::Store(command)))
+    }
+
     fn snapshot(&self) -> StateSnapshot {
         let (members, accounts) = (self.members.clone(), self.accounts.clone());
         StateSnapshot { store: self.store.snapshot(), members, accounts, alarms: self.alarms.clone() }

@@ -122,3 +122,21 @@ fn snapshot_truncated_or_with_wrong_magic_is_rejected() {
         assert!(State::proofread(0, &mut &bytes[..]).is_err());
     }
 }
+
+#[test]
+fn timer_of_store_ends_expired_leases_despite_accounts() {
+    let (mut state, at) = (State::default(), ApplyContext { index: Index(3), offset: 0, time: LogTime(0) });
+    state.apply(at, coordination::Command::MEASURE.into()).unwrap();
+    for _ in 0..150 {
+        state.apply(at, coordination::Command::Grant { lease: None, ttl_seconds: 2 }.into()).unwrap();
+    }
+    state.accounts = with_accounts().accounts;
+    while state.store.leases().count() == 150 {
+        state
+            .apply(at, coordination::Command::Elapsed { since_ms: u64::MAX, waited_ms: 100 }.into())
+            .unwrap();
+    }
+    let (_, command) = state.next_timer().expect("50 expired leases are left");
+    state.apply(at, command).unwrap();
+    assert_eq!(state.store.leases().count(), 0);
+}

@@ -1,5 +1,9 @@
 //! Tests of lease expiry, renewal and the lease clock.
 
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
 use super::*;
 
 fn grant(log: &mut Log, ttl_seconds: u64) -> LeaseId {
@@ -138,4 +142,53 @@ fn lease_restored_from_snapshot_keeps_keys_and_expiry() {
     assert_eq!(log.store.lease(lease).unwrap().keys, ["a"]);
     log.wait(7_000);
     assert!(log.store.contents().get(b"a").is_none());
+}
+
+/// Grants 250 leases of 2 s and a lease of 60 s, and applies `step` until the first lease ends.
+fn expire_many(log: &mut Log, step: impl Fn(&mut Log)) {
+    let leases = [2; 250].into_iter().chain([60]).map(|ttl_seconds| grant(log, ttl_seconds)).count();
+    while log.store.leases().count() == leases {
+        assert_eq!(log.store.next_timer(), None, "no lease has expired");
+        step(log);
+    }
+}
+
+fn measure_step(log: &mut Log) {
+    elapse(log, log.store.leases.clock_ms, 100);
+}
+
+#[test]
+fn timer_ends_expired_leases_without_advancing_lease_clock() {
+    let mut log = Log::default();
+    log.apply(Command::MEASURE).unwrap();
+    expire_many(&mut log, measure_step);
+    let clock_ms = log.store.leases.clock_ms;
+    for left in [51, 1] {
+        let (_, command) = log.store.next_timer().expect("expired leases are left");
+        log.time.0 += 3_600_000;
+        log.apply(command).unwrap();
+        assert_eq!((log.store.leases().count(), log.store.leases.clock_ms), (left, clock_ms));
+    }
+    assert_eq!(log.store.next_timer(), None);
+}
+
+#[test]
+fn timer_is_absent_while_lease_clock_follows_log_time() {
+    let mut log = Log::default();
+    expire_many(&mut log, |log| log.wait(500));
+    assert_eq!((log.store.leases().count(), log.store.next_timer()), (151, None));
+}
+
+#[tokio::test]
+async fn timer_on_node_without_ticker_ends_all_expired_leases() {
+    let mut log = Log::default();
+    log.apply(Command::MEASURE).unwrap();
+    expire_many(&mut log, measure_step);
+    let [node] = quorate::local::cluster(|| log.store.clone()).unwrap();
+    let ended = async {
+        while node.read(|store| store.leases().count()).await != Ok(1) {
+            sleep(Duration::from_millis(5)).await;
+        }
+    };
+    timeout(Duration::from_secs(60), ended).await.expect("only the lease of 60 s is left");
 }
