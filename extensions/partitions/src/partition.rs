@@ -14,6 +14,10 @@ use consensus_api::Queryable;
 ///
 /// The state that `split_off` returns continues in another log. There, [`ApplyContext::index`](consensus_api::ApplyContext::index) restarts, and
 /// log time may be slightly behind. A state machine that needs monotonic numbers or times must store the highest value itself.
+///
+/// A [timer](consensus_api::StateMachine::next_timer) fires in the partition that has the keys of its command, so `split_off` moves each timer
+/// with its keys. [`members_changed`](consensus_api::StateMachine::members_changed) is not called, because keys move between groups.
+/// [`view_for`](Queryable::view_for) is not called either: a query delays the commands of its partition.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be partitioned",
     note = "implement `Partition` for it: `keys`, `query_keys` and `split_off`"

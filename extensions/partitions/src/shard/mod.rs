@@ -15,7 +15,7 @@ pub(crate) mod transfer;
 use std::io::Read;
 use std::sync::Arc;
 
-use consensus_api::{ApplyContext, Failure, GroupId, StateMachine};
+use consensus_api::{ApplyContext, Failure, GroupId, LogTime, StateMachine};
 
 use crate::mutation::mutated;
 use crate::partition::Partition;
@@ -83,6 +83,13 @@ impl<S: Partition> StateMachine for Shard<S> {
         let mut is_served = self.span().is_some_and(|span| span.contains_all(S::keys(&command)));
         is_served |= mutated("shard/writes-any-key");
         if is_served { self.state.try_apply(at, command).map(Reply::Done) } else { Ok(Reply::Elsewhere) }
+    }
+
+    /// Returns the user's timer if the shard serves the keys of its command. A rejected command would leave the timer set, and it would fire
+    /// without end.
+    fn next_timer(&self) -> Option<(LogTime, Self::Command)> {
+        let (due, command) = self.state.next_timer()?;
+        self.span()?.contains_all(S::keys(&command)).then(|| (due, ShardCommand::of_timer(command)))
     }
 
     fn snapshot(&self) -> Self::Snapshot {

@@ -38,8 +38,15 @@ pub(crate) trait Request<S: Partition>: Payload {
 
 /// A command of a shard with its encoding, so that it is encoded only once, however often it is routed.
 pub(crate) struct ShardCommand<C> {
-    bytes: Bytes,
+    /// The encoding, or the reason why the command of a timer cannot be encoded.
+    bytes: Result<Bytes, PayloadError>,
     pub(super) content: Content<C>,
+}
+
+impl<C: Payload> ShardCommand<C> {
+    pub(super) fn of_timer(command: C) -> Self {
+        Self { bytes: command_bytes(&command), content: Content::Command(command) }
+    }
 }
 
 pub(super) enum Content<C> {
@@ -81,7 +88,7 @@ fn unknown_kind() -> PayloadError {
 
 impl<C: Payload> Payload for ShardCommand<C> {
     fn encode(&self, out: &mut BytesMut) -> Result<(), PayloadError> {
-        out.put_slice(&self.bytes);
+        out.put_slice(&self.bytes.clone()?);
         Ok(())
     }
 
@@ -91,12 +98,12 @@ impl<C: Payload> Payload for ShardCommand<C> {
             Some(&STEP) => Content::Step(Step::decode(bytes.slice(1..))?),
             _ => return Err(unknown_kind()),
         };
-        Ok(Self { bytes, content })
+        Ok(Self { bytes: Ok(bytes), content })
     }
 
-    /// Returns the stored bytes without a round-trip check, because the command was decoded from them.
+    /// Returns the stored bytes without a round-trip check, because a routed command was decoded from them.
     fn into_bytes(self) -> Result<Bytes, PayloadError> {
-        Ok(self.bytes)
+        self.bytes
     }
 
     fn form() -> PayloadSchema {

@@ -9,7 +9,7 @@ use super::request::{command_bytes, query_bytes, step_bytes};
 use super::transfer::{Manifest, Step};
 use super::*;
 use crate::KeyRange;
-use crate::tests::table::{Append, Lookup, Rows, Table};
+use crate::tests::table::{Append, DUE, Lookup, Rows, Table};
 
 const AT: ApplyContext = ApplyContext { index: Index(1), offset: 0, time: LogTime(0) };
 const NEW_GROUP: GroupId = GroupId(2);
@@ -179,4 +179,16 @@ fn may_block_while_holding_half_is_true() {
     assert_eq!(step(&mut new_group, &Step::Take { manifest, offset: 0, bytes }), Progress::Done);
     step(&mut old, &Step::Release(NEW_GROUP));
     assert_eq!((old.may_block(), new_group.may_block()), (false, false));
+}
+
+#[test]
+fn timer_fires_only_for_served_keys() {
+    let mut shard = sealed();
+    append(&mut shard, &["a"], DUE);
+    let (_, command) = shard.next_timer().expect("the shard serves the key");
+    let from_log = ShardCommand::decode(command.into_bytes().unwrap()).unwrap();
+    assert_eq!(shard.apply(AT, from_log), Reply::Done(2));
+    assert!(shard.next_timer().is_none());
+    shard.state.0.insert("z".into(), vec![DUE]);
+    assert!(shard.next_timer().is_none(), "the shard would reject the command");
 }

@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::{ApplyContext, Queryable, StateMachine, snapshot_with_serde};
+use consensus_api::{ApplyContext, LogTime, Queryable, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 
 use crate::{Key, KeyRange, Partition};
+
+/// The value that sets a timer, which appends 0 to the key.
+pub(crate) const DUE: u64 = 0xd0e0_d0e0_d0e0_d0e0;
 
 pub(crate) type Rows = BTreeMap<Key, Vec<u64>>;
 
@@ -30,6 +33,12 @@ impl StateMachine for Table {
         let position = keys.first().and_then(|key| self.0.get(key)).map_or(0, Vec::len);
         keys.into_iter().for_each(|key| self.0.entry(key).or_default().push(value));
         position
+    }
+
+    /// Returns a timer for the first key whose last value is [`DUE`].
+    fn next_timer(&self) -> Option<(LogTime, Append)> {
+        let (key, _) = self.0.iter().find(|(_, values)| values.last() == Some(&DUE))?;
+        Some((LogTime::ZERO, Append(vec![key.clone()], 0)))
     }
 
     /// Returns a nonzero version, so that a new group has to agree on it before it receives the keys of a split.
