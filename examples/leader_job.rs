@@ -2,6 +2,9 @@
 //!
 //! A deposed leader may not have noticed yet, and its last request may arrive late. So each request carries the leader's term, and the
 //! dashboard rejects an old term.
+//!
+//! The job may skip a count. For a side effect that must not be lost use `quorate::outbox`, and for a command at a given time use
+//! `StateMachine::next_timer`.
 
 use std::error::Error;
 use std::sync::{Arc, Mutex, PoisonError};

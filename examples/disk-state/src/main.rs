@@ -1,143 +1,137 @@
 //! A state machine that keeps its state on disk, in redb. The state may exceed the memory, and a restart applies only the missing entries.
 //!
-//! In redb, a single transaction can cover all changes of an entry, and even the replacement of the whole state by a snapshot. In fjall, a
-//! batch cannot clear a table, so a crash could leave half a snapshot.
+//! The log provides durability, so redb commits without a sync, and syncs only in `flush`. The database is copied only for a member that the
+//! log cannot bring up to date.
 //!
 //! ```text
 //! cargo run -p disk-state -- 1 /tmp/texts-1 127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003
 //! ... and in two more terminals with 2 and with 3; then type
-//! greeting hello     to set a text
+//! greeting hello     to set a text, exactly once
 //! greeting           to read it, at any member
 //! ```
+//!
+//! To upgrade from a release before 0.1.2, stop all members and start them with this program. Each member rebuilds its database from its last
+//! snapshot and its log. The file `texts.redb` directly in the data directory is then unused, and can be deleted.
 
-use std::fs::File;
-use std::io::{self, BufReader, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::PathBuf;
+use std::io::{self, BufReader, Read};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use quorate::machine::{Failure, Index, Snapshot};
-use quorate::runtime::ClusterId;
-use quorate::{ApplyContext, FileLog, Node, Raft, StateMachine, Tcp};
-use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition, TransactionError};
+use quorate::client::InProcess;
+use quorate::config::ClientConfig;
+use quorate::disk::{ApplyBatch, DiskError, DiskQueryable, DiskStateMachine, Export, OnDisk};
+use quorate::{Client, FileLog, Node, NodeConfig, Raft, Tcp};
+use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition};
 use serde::Deserialize;
 use tokio::io::AsyncBufReadExt;
+use tokio::time::timeout;
 
 const TEXTS: TableDefinition<&str, &str> = TableDefinition::new("texts");
-/// The index of the last entry whose changes are in the database.
-const APPLIED: TableDefinition<(), u64> = TableDefinition::new("applied");
-/// The ID of the cluster that the database belongs to. Not part of snapshots.
-const CLUSTER: TableDefinition<(), Option<[u8; 16]>> = TableDefinition::new("cluster");
-type Outcome<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
+/// The node's records, such as the applied index and the client sessions.
+const RECORDS: TableDefinition<u32, &[u8]> = TableDefinition::new("records");
+/// Bytes of log between 2 flushes, and bytes of log that are kept for lagging members. A crash reverts redb to its last flush.
+const LOG_BYTES: u64 = 1 << 20;
 
-struct Texts {
-    store: Database,
-    applied_at_start: u64,
-    cluster: Option<ClusterId>,
-}
+struct Texts(Database);
 
 impl Texts {
-    fn new(store: Database) -> Outcome<Self> {
-        let tables = store.begin_write()?;
+    fn open(directory: &Path) -> Result<Self, DiskError> {
+        let database = Database::create(directory.join("texts.redb"))?;
+        let tables = database.begin_write()?;
         tables.open_table(TEXTS)?;
-        let applied_at_start = tables.open_table(APPLIED)?.get(())?.map_or(0, |index| index.value());
-        let cluster = tables.open_table(CLUSTER)?.get(())?.and_then(|id| id.value()).map(ClusterId);
+        tables.open_table(RECORDS)?;
         tables.commit()?;
-        Ok(Self { store, applied_at_start, cluster })
+        Ok(Self(database))
     }
 
-    fn get(&self, name: &str) -> Outcome<String> {
-        let texts = self.store.begin_read()?.open_table(TEXTS)?;
-        Ok(texts.get(name)?.map_or("(none)".into(), |text| text.value().into()))
+    fn get(&self, name: &str) -> Result<Option<String>, DiskError> {
+        Ok(self.0.begin_read()?.open_table(TEXTS)?.get(name)?.map(|text| text.value().to_owned()))
+    }
+
+    /// Fills a new database with names and their texts.
+    fn fill(
+        &self,
+        pairs: impl Iterator<Item = Result<(String, String), DiskError>>,
+    ) -> Result<(), DiskError> {
+        let transaction = self.0.begin_write()?;
+        let mut texts = transaction.open_table(TEXTS)?;
+        for pair in pairs {
+            let (name, text) = pair?;
+            texts.insert(&*name, &*text)?;
+        }
+        drop(texts);
+        Ok(transaction.commit()?)
     }
 }
 
-impl StateMachine for Texts {
+impl DiskStateMachine for Texts {
     /// A name and its new text.
     type Command = (String, String);
     type Response = ();
-    type Snapshot = TextsSnapshot;
 
-    fn applied(&self) -> Option<Index> {
-        Some(Index(self.applied_at_start))
+    fn apply(&self, batch: ApplyBatch<'_, Self>) -> Result<(), DiskError> {
+        let mut transaction = self.0.begin_write()?;
+        transaction.set_durability(Durability::None)?;
+        let (mut texts, mut records) = (transaction.open_table(TEXTS)?, transaction.open_table(RECORDS)?);
+        for (key, value) in batch.apply(|_, (name, text)| Ok(texts.insert(&*name, &*text).map(drop)?))? {
+            records.insert(key, &*value)?;
+        }
+        drop((texts, records));
+        Ok(transaction.commit()?)
     }
 
-    fn cluster_id(&self) -> Option<ClusterId> {
-        self.cluster
+    fn record(&self, key: u32) -> Result<Option<Vec<u8>>, DiskError> {
+        Ok(self.0.begin_read()?.open_table(RECORDS)?.get(key)?.map(|value| value.value().to_vec()))
     }
 
-    fn set_cluster_id(&mut self, id: Option<ClusterId>) -> Result<(), Failure> {
-        let store = || -> Outcome<()> {
-            let change = self.store.begin_write()?;
-            change.open_table(CLUSTER)?.insert((), id.map(|id| id.0))?;
-            Ok(change.commit()?)
-        };
-        store().map(|()| self.cluster = id).map_err(|error| Failure(error.to_string()))
+    /// Commits an empty transaction with a sync, which makes all earlier commits durable.
+    fn flush(&self) -> Result<(), DiskError> {
+        let mut transaction = self.0.begin_write()?;
+        transaction.set_durability(Durability::Immediate)?;
+        Ok(transaction.commit()?)
     }
 
-    /// Applies the commands of an entry in a single transaction, so that its changes and its index become durable together.
-    fn apply_batch(
-        &mut self,
-        commands: impl Iterator<Item = Result<(ApplyContext, Self::Command), Failure>>,
-        mut reply: impl FnMut(()),
-    ) -> Result<(), Failure> {
-        let apply = || -> Outcome<()> {
-            let entry = self.store.begin_write()?;
-            for command in commands {
-                let (at, (name, text)) = command?;
-                entry.open_table(TEXTS)?.insert(&*name, &*text)?;
-                entry.open_table(APPLIED)?.insert((), at.index.0)?;
-                reply(()); // safe before the commit, because the entry is durable in the log
-            }
-            Ok(entry.commit()?)
-        };
-        apply().map_err(|error| Failure(error.to_string()))
-    }
-
-    fn apply(&mut self, at: ApplyContext, command: Self::Command) {
-        self.apply_batch([Ok((at, command))].into_iter(), drop).expect("the node applies whole entries");
-    }
-
-    fn snapshot(&self) -> TextsSnapshot {
-        TextsSnapshot(self.store.begin_read())
-    }
-
-    fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
-        let replace = || -> Outcome<()> {
-            let mut from = serde_json::Deserializer::from_reader(BufReader::new(from));
-            let all = self.store.begin_write()?;
-            all.open_table(APPLIED)?.insert((), u64::deserialize(&mut from)?)?;
-            all.delete_table(TEXTS)?;
-            for pair in from.into_iter::<Self::Command>() {
+    fn export(&self) -> Result<Export, DiskError> {
+        let view = self.0.begin_read()?.open_table(TEXTS)?;
+        Ok(Export::new(move |directory| {
+            Self::open(directory)?.fill(view.iter()?.map(|pair| {
                 let (name, text) = pair?;
-                all.open_table(TEXTS)?.insert(&*name, &*text)?;
-            }
-            Ok(all.commit()?)
-        };
-        replace().map_err(|error| Failure(error.to_string()))
+                Ok((name.value().to_owned(), text.value().to_owned()))
+            }))
+        }))
+    }
+
+    /// Loads a snapshot of a release before 0.1.2, which is a sequence of JSON values: the applied index, and then each name with its text.
+    fn import(&self, _version: u32, snapshot: &mut dyn Read) -> Result<(), DiskError> {
+        let mut values = serde_json::Deserializer::from_reader(BufReader::new(snapshot));
+        u64::deserialize(&mut values)?;
+        self.fill(values.into_iter().map(|pair| Ok(pair?)))
     }
 }
 
-/// A read transaction, which is a point-in-time view of the database.
-struct TextsSnapshot(Result<ReadTransaction, TransactionError>);
+impl DiskQueryable for Texts {
+    /// A name.
+    type Query = String;
+    /// The text of the name, or the error of the database.
+    type Answer = Result<Option<String>, String>;
 
-impl Snapshot for TextsSnapshot {
-    fn write_to(self, out: &mut dyn Write) -> io::Result<()> {
-        let write = || -> Outcome<()> {
-            let state = self.0?;
-            let applied = state.open_table(APPLIED)?.get(())?.map_or(0, |index| index.value());
-            serde_json::to_writer(&mut *out, &applied)?;
-            for pair in state.open_table(TEXTS)?.iter()? {
-                let (name, text) = pair?;
-                serde_json::to_writer(&mut *out, &(name.value(), text.value()))?;
-            }
-            Ok(())
-        };
-        write().map_err(io::Error::other)
+    fn query(&self, name: String) -> Self::Answer {
+        self.get(&name).map_err(|error| error.to_string())
     }
+}
+
+/// Executes a line of the console, and returns the line to print.
+async fn execute(client: &Client<OnDisk<Texts>>, line: String) -> Result<String, DiskError> {
+    let Some((name, text)) = line.split_once(' ') else {
+        return Ok(client.query(&line).await??.unwrap_or_else(|| "(none)".into()));
+    };
+    // The client retries across a leader change, and its session keeps a late retry from overwriting a newer text.
+    client.execute(&(name.into(), text.into())).await?;
+    Ok("set".into())
 }
 
 #[tokio::main]
-async fn main() -> Outcome<()> {
+async fn main() -> Result<(), DiskError> {
     if std::env::args().any(|argument| argument == "--version") {
         println!("disk-state {}", env!("CARGO_PKG_VERSION"));
         return Ok(());
@@ -149,30 +143,31 @@ async fn main() -> Outcome<()> {
         PathBuf::from(arguments.next().ok_or("the second argument is the member's data directory")?);
     let peers: Vec<(u64, String)> = (1..).zip(arguments).collect();
     let log = FileLog::open(directory.join("log"))?;
-    let path = directory.join("texts.redb");
-    File::options().create(true).append(true).mode(0o600).open(&path)?; // redb would let all users read the file
-    let texts = Texts::new(Database::create(path)?)?;
-    println!("the store holds everything up to entry {}", texts.applied_at_start);
+    let texts = OnDisk::open(directory.join("state"), Texts::open)?;
     let node = Node::builder("texts", id, peers.iter().map(|peer| peer.0), texts)
         .engine::<Raft>()
+        .config(NodeConfig::default().snapshot_every_bytes(LOG_BYTES).keep_bytes(LOG_BYTES))
         .storage(log)
         .transport(Tcp::bind(id, &peers).await?)
-        .start()?;
+        .start_async()
+        .await?;
+    println!("the store holds everything up to entry {}", node.status().applied);
+    let client = Client::with_config(InProcess::members([node.clone()]), ClientConfig::default());
     let mut lines = tokio::io::BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = lines.next_line().await? {
-        let response = match line.split_once(' ') {
-            Some((name, text)) => node.propose((name.into(), text.into())).await.map(|()| "set".into()),
-            None => node.read(move |texts| texts.get(&line).unwrap_or_else(|error| error.to_string())).await,
-        };
-        println!("{}", response.unwrap_or_else(|error| error.to_string()));
+        println!("{}", execute(&client, line).await.unwrap_or_else(|error| error.to_string()));
     }
+    // Without a leader the session stays open, and expires later.
+    let _ = timeout(Duration::from_secs(1), client.close()).await;
     node.shutdown().await;
     Ok(())
 }
 
 #[test]
-fn disk_state_passes_conformance_suite() {
-    let store = || Database::builder().create_with_backend(redb::backends::InMemoryBackend::new());
-    let commands = || (0..9).map(|n| ((n % 4).to_string(), n.to_string())).collect();
-    testkit::conformance::state_machine(|| Texts::new(store().expect("memory")).expect("tables"), commands);
+fn import_of_released_snapshot_loads_all_texts() -> Result<(), DiskError> {
+    let directory = tempfile::tempdir()?;
+    let texts = Texts::open(directory.path())?;
+    texts.import(0, &mut &br#"17["a","first"]["b","second text"]"#[..])?;
+    assert_eq!([texts.get("a")?, texts.get("b")?], [Some("first".into()), Some("second text".into())]);
+    Ok(())
 }

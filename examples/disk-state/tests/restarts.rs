@@ -1,13 +1,14 @@
-//! Kills 1 of 3 member processes, and then all. Each member restarts from its database, and no write is lost.
+//! Kills 1 of 3 member processes, and then all. The lagging member receives a snapshot, and no write is lost.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 use std::io::{BufRead, BufReader, Lines, Write};
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::thread::sleep;
 use std::time::Duration;
+
+use tests::ports::free_ports;
 
 struct Member {
     process: Child,
@@ -41,7 +42,7 @@ impl Member {
             }
             sleep(Duration::from_millis(100));
         }
-        panic!("{line:?} got the response {response:?}, not {expected:?}");
+        panic!("{line:.80} got the response {response:.200}, not {expected:.80}");
     }
 }
 
@@ -52,31 +53,48 @@ impl Drop for Member {
     }
 }
 
+/// The number of texts that member 3 misses. Together they are 4 times as large as the log that the members keep.
+const MISSED: usize = 64;
+
+fn large_text(number: usize) -> String {
+    format!("{number:08}").repeat(8 << 10)
+}
+
+/// Returns whether a member has replaced its first database with a received copy.
+fn has_installed_copy(directory: &Path, id: usize) -> bool {
+    !directory.join(format!("{id}/state/db-1")).exists()
+}
+
 #[test]
-fn members_after_kill_restart_from_database() {
+fn members_after_kill_recover_from_database_log_and_snapshot() {
     let directory = tempfile::tempdir().unwrap();
-    let ports = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    let peers = ports.map(|port| port.local_addr().unwrap().to_string());
+    let peers = free_ports::<3>().map(|port| format!("127.0.0.1:{port}"));
     let start = |id| Member::start(id, directory.path(), &peers);
 
-    let [mut one, mut two, three] = [1, 2, 3].map(start);
-    assert_eq!([one.applied_at_start, two.applied_at_start, three.applied_at_start], [0; 3]);
+    let [mut one, mut two, mut three] = [1, 2, 3].map(start);
+    assert_eq!(one.applied_at_start, 0);
     one.send_until("greeting hello", "set");
-    two.send_until("greeting", "hello");
+    three.send_until("greeting", "hello");
+    three.send_until("unknown", "(none)");
     drop(three);
-    for number in 0..10 {
-        two.send_until(&format!("greeting hello {number}"), "set");
+    for number in 0..MISSED {
+        two.send_until(&format!("{number} {}", large_text(number)), "set");
     }
+    // No flush follows this write, so only the log has it after the kill.
+    two.send_until("greeting hello again", "set");
     drop((one, two));
 
-    let mut members = [1, 2, 3].map(start);
-    assert!(
-        members[1].applied_at_start > members[2].applied_at_start,
-        "member 3 must have missed the later writes"
-    );
-    for member in &mut members {
-        member.send_until("greeting", "hello 9");
+    assert!(!has_installed_copy(directory.path(), 3));
+    for _ in 0..2 {
+        let mut members = [1, 2, 3].map(start);
+        assert!(members[1].applied_at_start > MISSED as u64 / 2, "member 2 restarts from its database");
+        for member in &mut members {
+            member.send_until("greeting", "hello again");
+            (0..MISSED).for_each(|number| member.send_until(&number.to_string(), &large_text(number)));
+        }
+        members[2].send_until("farewell bye", "set");
     }
+    assert!(has_installed_copy(directory.path(), 3), "member 3 must have needed a snapshot");
 }
 
 #[test]
