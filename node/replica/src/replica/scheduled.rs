@@ -14,13 +14,21 @@ pub(crate) struct Scheduled {
     timer: Option<PendingTimer>,
     /// The earliest time at which the timer is proposed again.
     timer_retry_at: Time,
+    /// The time at which this node saw the previous timer fire, or the first timer appear.
+    timer_since: Time,
     announcement: Option<Announcement>,
     announce_at: Time,
 }
 
 impl Default for Scheduled {
     fn default() -> Self {
-        Self { timer: None, timer_retry_at: Time::ZERO, announcement: None, announce_at: Time::MAX }
+        Self {
+            timer: None,
+            timer_retry_at: Time::ZERO,
+            timer_since: Time::ZERO,
+            announcement: None,
+            announce_at: Time::MAX,
+        }
     }
 }
 
@@ -31,7 +39,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let scheduled = self.scheduled.get_or_insert_default();
         let last_fired = |timer: &Option<PendingTimer>| timer.as_ref().map(|timer| timer.last_fired);
         if last_fired(&timer) != last_fired(&scheduled.timer) {
-            scheduled.timer_retry_at = Time::ZERO;
+            (scheduled.timer_retry_at, scheduled.timer_since) = (Time::ZERO, self.cx.now);
         }
         scheduled.timer = timer;
         if scheduled.timer.is_none() {
@@ -71,7 +79,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Returns the time at which this node proposes the timer.
     ///
-    /// The leader proposes it. With a leaderless engine, each voter waits an election timeout longer than the voter before it.
+    /// The leader proposes it. With a leaderless engine, each voter waits an election timeout longer than the voter before it, also
+    /// for a timer that is already overdue when it appears.
     fn timer_at(&self, scheduled: &Scheduled) -> Time {
         let rank = match self.cx.engine_status.role {
             Role::Leader => Some(0),
@@ -86,7 +95,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let wait = Duration::from_millis(timer.due.0)
             .saturating_add(delay)
             .saturating_sub(Duration::from_millis(time.0));
-        scheduled.timer_retry_at.max(self.cx.now + wait)
+        scheduled.timer_retry_at.max(scheduled.timer_since + delay).max(self.cx.now + wait)
     }
 
     /// Queues the proposals that are due. A quiescent group wakes for them, as for any proposal.
