@@ -183,7 +183,7 @@ async fn timer_in_idle_cluster_removes_expired_keys_everywhere() {
         initial.apply_at(0, &format!("SET {number} v PX 1"));
     }
     let nodes: [Node<Store>; 3] = local::cluster(|| initial.store.clone()).unwrap();
-    for node in nodes {
+    for node in &nodes {
         let emptied = async {
             while node.read(|store| store.keys.len()).await != Ok(0) {
                 sleep(Duration::from_millis(5)).await;

@@ -106,6 +106,7 @@ async fn write_during_keys_completes_and_is_not_seen() {
 #[tokio::test]
 async fn keys_behind_write_or_undecided_expiry_stays_out_of_log() {
     let [node] = local::cluster(Store::default).unwrap();
+    let start = node.read_barrier(ReadLevel::Linearizable).await.unwrap();
     let replies = pipelined(node.clone(), &["SET a v", "KEYS *", "SET b v PX 1"]).await;
     assert_eq!(replies, "+OK\r\n*1\r\n$1\r\na\r\n+OK\r\n");
     while node.query(ReadLevel::Linearizable, query("KEYS *")).await.unwrap().is_some() {
@@ -114,7 +115,7 @@ async fn keys_behind_write_or_undecided_expiry_stays_out_of_log() {
     // Log time may lag behind the wall clock by a few milliseconds.
     sleep(Duration::from_millis(100)).await;
     assert_eq!(pipelined(node.clone(), &["KEYS *", "DEL a"]).await, "*1\r\n$1\r\na\r\n:1\r\n");
-    let mut log = node.changes(ChangePosition::START);
+    let mut log = node.changes(ChangePosition::after_entry(start));
     for expected in [command("SET a v"), command("SET b v PX 1"), advance_log_time(), command("DEL a")] {
         assert_eq!(log.next().await.unwrap().command, expected);
     }
