@@ -198,7 +198,7 @@ fn append(reply: &Reply, text: &mut Vec<u8>) {
         Reply::Simple(word) => text.extend_from_slice(word.as_bytes()),
         Reply::Error(message) => text.extend_from_slice(format!("(error) {message}").as_bytes()),
         Reply::Integer(integer) => text.extend_from_slice(integer.to_string().as_bytes()),
-        Reply::Bulk(bytes) => text.extend_from_slice(bytes),
+        Reply::Bulk(bytes) | Reply::Encoded(bytes) => text.extend_from_slice(bytes),
         Reply::Nil | Reply::NilArray => text.extend_from_slice(b"(nil)"),
         Reply::Array(replies) | Reply::Set(replies) if replies.is_empty() => {
             text.extend_from_slice(b"(none)");

@@ -26,6 +26,8 @@ pub(crate) enum Reply {
     Set(Vec<Reply>),
     /// Keys and values. RESP2 encodes them as a flat array.
     Map(Vec<(Reply, Reply)>),
+    /// A reply that is already encoded, and is the same in RESP2 and RESP3.
+    Encoded(Bytes),
 }
 
 /// The RESP version, which a client selects with HELLO.
@@ -76,6 +78,7 @@ impl Reply {
                 out.put_slice(bytes);
                 out.put_slice(b"\r\n");
             }
+            Self::Encoded(bytes) => out.put_slice(bytes),
             Self::Nil if protocol == Protocol::Resp2 => out.put_slice(b"$-1\r\n"),
             Self::NilArray if protocol == Protocol::Resp2 => out.put_slice(b"*-1\r\n"),
             Self::Nil | Self::NilArray => out.put_slice(b"_\r\n"),

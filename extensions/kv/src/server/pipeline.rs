@@ -32,7 +32,7 @@ use crate::protocol::reply_format::ReplyFormat;
 use crate::protocol::request::Request;
 use crate::protocol::transaction::{Queue, QueuedReply, TransactionControl, exec_reply};
 use crate::server::info::with_keyspace;
-use crate::server::query::read_range;
+use crate::server::query::{range_reply, read_range};
 use crate::state::command::{Command, Query, Response, Step};
 use crate::state::store::{Store, Undecided};
 
@@ -125,14 +125,14 @@ impl Pipeline {
     pub(crate) fn try_start(&mut self, cx: &mut Context<'_>, request: Request) -> Result<(), Request> {
         let ReadBatch::Collecting(batch) = &mut self.batch else { return Err(request) };
         match request {
-            Request::Query(query, reply_format) if query.visits_range() => {
+            Request::Query(query, ReplyFormat::Plain) if query.visits_range() => {
                 if !batch.is_empty() || !self.slots.is_empty() {
-                    return Err(Request::Query(query, reply_format));
+                    return Err(Request::Query(query, ReplyFormat::Plain));
                 }
                 let (node, level) = (self.node.clone(), self.level.of_node(self.written));
                 self.batch = ReadBatch::Exclusive(Box::pin(async move {
                     let response = read_range(&node, level, query).await?;
-                    Ok((Index::ZERO, reply_format.reply(response, wall_time()), Vec::new()))
+                    Ok((Index::ZERO, range_reply(response).await, Vec::new()))
                 }));
             }
             Request::Query(query, reply_format) if self.proposals > 0 => {

@@ -6,8 +6,10 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate::machine::{Payload, PayloadError};
 use quorate::{Error, Node, Queryable, ReadLevel};
+use tokio::task::spawn_blocking;
 
 use crate::clock::wall_time;
+use crate::protocol::reply::{Protocol, Reply};
 use crate::state::command::{Command, Query, Response, Step};
 use crate::state::store::Store;
 
@@ -83,6 +85,26 @@ pub(crate) async fn read_range(
     let (index, _) = node.propose_indexed(advance_log_time()).await?;
     let response = node.query(ReadLevel::AtLeast(index), TimedQuery::AtLogTime(query)).await?;
     Ok(response.expect("no expiry is undecided at log time"))
+}
+
+/// Converts the response to a range query. A long reply is encoded on another thread, because the connections share the node's thread.
+pub(crate) async fn range_reply(response: Response) -> Reply {
+    let key_count = match &response {
+        Response::Values(keys) => keys.len(),
+        Response::Page { keys, .. } => keys.len(),
+        _ => 0,
+    };
+    if key_count <= INLINE_VISITS_MAX {
+        return response.into();
+    }
+    let encode = move || {
+        let mut encoded = BytesMut::new();
+        Reply::from(response).write(Protocol::Resp2, &mut encoded);
+        Reply::Encoded(encoded.freeze())
+    };
+    spawn_blocking(encode)
+        .await
+        .unwrap_or_else(|error| Reply::error(format!("ERR cannot encode the reply: {error}")))
 }
 
 #[cfg(test)]

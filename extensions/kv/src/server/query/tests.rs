@@ -14,7 +14,6 @@ use tokio::time::{sleep, timeout};
 
 use super::*;
 use crate::protocol::limits::Limits;
-use crate::protocol::reply::Protocol;
 use crate::protocol::request::Request;
 use crate::server::pipeline::Pipeline;
 
@@ -118,6 +117,19 @@ async fn keys_behind_write_or_undecided_expiry_stays_out_of_log() {
     let mut log = node.changes(ChangePosition::after_entry(start));
     for expected in [command("SET a v"), command("SET b v PX 1"), advance_log_time(), command("DEL a")] {
         assert_eq!(log.next().await.unwrap().command, expected);
+    }
+}
+
+#[tokio::test]
+async fn long_reply_is_encoded_ahead_for_both_protocols() {
+    for line in ["KEYS *", "SCAN 0 COUNT 5000"] {
+        let response = large_store("").query(query(line)).unwrap();
+        let Reply::Encoded(encoded) = range_reply(response.clone()).await else { panic!("{line}") };
+        for protocol in [Protocol::Resp2, Protocol::Resp3] {
+            let mut expected = BytesMut::new();
+            Reply::from(response.clone()).write(protocol, &mut expected);
+            assert_eq!(encoded, expected);
+        }
     }
 }
 
