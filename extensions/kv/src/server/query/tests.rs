@@ -108,10 +108,7 @@ async fn keys_behind_write_or_undecided_expiry_stays_out_of_log() {
     let start = node.read_barrier(ReadLevel::Linearizable).await.unwrap();
     let replies = pipelined(node.clone(), &["SET a v", "KEYS *", "SET b v PX 1"]).await;
     assert_eq!(replies, "+OK\r\n*1\r\n$1\r\na\r\n+OK\r\n");
-    while node.query(ReadLevel::Linearizable, query("KEYS *")).await.unwrap().is_some() {
-        sleep(Duration::from_millis(1)).await;
-    }
-    // Log time may lag behind the wall clock by a few milliseconds.
+    // Lets `b` expire by the wall clock. No command advances the log time of the store meanwhile.
     sleep(Duration::from_millis(100)).await;
     assert_eq!(pipelined(node.clone(), &["KEYS *", "DEL a"]).await, "*1\r\n$1\r\na\r\n:1\r\n");
     let mut log = node.changes(ChangePosition::after_entry(start));
