@@ -207,6 +207,7 @@ tests::on_every_engine! { tests::mount:
         new_member_replaying_log_gets_same_members needs MembershipChange,
         changes_omit_retries_and_resume_on_any_member,
         changes_at_compacted_position_fail_with_first_position,
+        changes_from_start_follow_the_initial_state,
         outbox_with_slow_receiver_acknowledges_before_batch_ends,
         outbox_across_failures_delivers_in_order_with_tokens,
     }

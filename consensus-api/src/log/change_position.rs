@@ -20,7 +20,7 @@ pub struct ChangePosition {
 }
 
 impl ChangePosition {
-    /// The position of the first command in the log of a cluster that began with an empty state.
+    /// The position of the first command of a cluster.
     pub const START: Self = Self::after_entry(Index::ZERO);
 
     /// Returns the first position after the entry `index`.

@@ -8,7 +8,7 @@ pub(crate) mod initial_state;
 use std::sync::{Arc, OnceLock};
 
 use bytes::{Buf, BufMut, TryGetError};
-use consensus_api::{ClusterId, Identity, Membership};
+use consensus_api::{ClusterId, Identity, Index, Membership};
 use sha2::{Digest, Sha256};
 
 use crate::origin::initial_state::InitialState;
@@ -41,6 +41,14 @@ impl Origin {
     pub(crate) fn proposed_id(identity: &Identity) -> ClusterId {
         let sha = Sha256::new_with_prefix(identity.store.0.to_le_bytes());
         ClusterId(truncated(sha.chain_update(identity.incarnation.0.to_le_bytes())))
+    }
+
+    /// Returns the index of the first entry that the cluster has written. It is 2 if index 1 is the snapshot of the state that the builder got.
+    pub fn first_entry(&self) -> Index {
+        let is_given = |state: &InitialState| {
+            state.index == Index(1) && state.content != [0; 16] && state.stored == [0; 16]
+        };
+        if self.initial.as_ref().is_some_and(is_given) { Index(2) } else { Index(1) }
     }
 
     /// Appends the encoding: 16 bytes of ID, then an optional [`InitialState`].

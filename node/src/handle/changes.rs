@@ -105,6 +105,10 @@ impl<S: StateMachine> Changes<S> {
         let is_ready =
             |status: &Status| status.applied.min(status.commit) >= first || status.stopped.is_some();
         drop(self.node.watch().wait_for(is_ready).await);
+        if let Some(origin) = self.node.shared().origin.get().filter(|origin| origin.first_entry() > first) {
+            self.unread = ChangePosition { index: origin.first_entry(), offset: 0 };
+            return Ok(());
+        }
         let entries = match self.read_entries().await {
             // The log may have been compacted during the read.
             Err(ChangeError::Node(_)) => self.read_entries().await?,

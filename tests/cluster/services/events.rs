@@ -260,3 +260,12 @@ pub(crate) async fn outbox_with_slow_receiver_acknowledges_before_batch_ends<E: 
     }
     node.shutdown().await;
 }
+
+pub(crate) async fn changes_from_start_follow_the_initial_state<E: Engine>() {
+    let (site, initial) = (Site::new(&[1]), Jobs::<false> { numbers: vec![7], ..Jobs::default() });
+    let node = site.start_with::<E, _>(1, initial).await.unwrap();
+    let mut changes = node.changes(ChangePosition::START);
+    node.propose(Command::Add(8)).await.unwrap();
+    assert_eq!(take(&mut changes, 1).await, [Command::Add(8)]);
+    node.shutdown().await;
+}
