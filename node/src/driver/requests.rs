@@ -109,10 +109,11 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     fn read_log(&self, first: Index) -> LogRead {
         match self.replica.applied_entries(first, LOG_READ_BYTES) {
             AppliedEntries::Compacted(upto) => Err(upto),
-            AppliedEntries::Cached(entries) => Ok(std::future::ready(Ok(entries)).boxed()),
+            AppliedEntries::Cached(entries) if entries.is_empty() => Ok(None),
+            AppliedEntries::Cached(entries) => Ok(Some(std::future::ready(Ok(entries)).boxed())),
             AppliedEntries::InLog(range) => {
                 let reader = self.log.reader();
-                Ok(async move { reader.read(range, LOG_READ_BYTES).await }.boxed())
+                Ok(Some(async move { reader.read(range, LOG_READ_BYTES).await }.boxed()))
             }
         }
     }

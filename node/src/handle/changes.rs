@@ -132,14 +132,18 @@ impl<S: StateMachine> Changes<S> {
         Ok(())
     }
 
-    /// Returns consecutive applied entries, beginning with the entry of `unread`.
+    /// Returns consecutive applied entries, beginning with the entry of `unread`. Returns no entries if the caller has to try again.
     async fn read_entries(&self) -> Result<Vec<Entry>, ChangeError> {
         let (first, shared, (response, receiver)) =
             (self.unread.index, self.node.shared(), oneshot::channel());
         shared.send(Request::ReadLog { first, response })?;
         let Ok(reading) = receiver.await else { return Err(shared.wait_until_stopped().await.into()) };
-        let entries =
-            reading.map_err(|upto| self.compacted(upto))?.await.map_err(|error| unreadable(first, error))?;
+        let Some(reading) = reading.map_err(|upto| self.compacted(upto))? else {
+            // After a restart, Paxos may write an earlier slot again. The log is readable beyond that slot once the write is durable.
+            shared.sleep(shared.timing.heartbeat).await;
+            return Ok(Vec::new());
+        };
+        let entries = reading.await.map_err(|error| unreadable(first, error))?;
         if entries.is_empty() || !(first.0..).zip(&entries).all(|(index, entry)| entry.index.0 == index) {
             return Err(unreadable(first, "the log lacks it").into());
         }

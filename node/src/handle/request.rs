@@ -26,8 +26,8 @@ pub(crate) enum Request<S: StateMachine> {
     Stop(oneshot::Sender<()>),
 }
 
-/// A read of applied entries, or the compacted index if the first entry is compacted.
-pub(crate) type LogRead = Result<BoxFuture<'static, Result<Vec<Entry>, StorageError>>, Index>;
+/// A read of applied entries, or the compacted index if the first entry is compacted. `None` if the first entry cannot be read yet.
+pub(crate) type LogRead = Result<Option<BoxFuture<'static, Result<Vec<Entry>, StorageError>>>, Index>;
 
 /// A request, and the receiver of its response.
 pub(crate) type WithReceiver<S, A> = (Request<S>, oneshot::Receiver<WriteResult<A>>);
