@@ -1,5 +1,6 @@
 //! Test tools for quorate, and for programs that are built on it.
 //!
+//! * [`service`]: one call that runs your state machine or your database on a simulated cluster with faults. Start here to test a service.
 //! * [`simulator`]: a deterministic simulation of one cluster of real replicas, in one thread and in virtual time, with faults of the network,
 //!   the disks and the clocks. A seed determines the whole run. A [`Workload`](simulator::Workload) runs your own state machine in it.
 //! * [`hosts`]: a deterministic simulation of processes with many groups on one disk. It runs the real host, and your own async code.
@@ -31,6 +32,8 @@ pub mod checkers;
 mod cluster;
 mod compat;
 pub mod conformance;
+mod database_image;
+mod encodings;
 pub mod groups;
 pub mod hosts;
 pub mod incarnations;
@@ -40,6 +43,7 @@ mod model;
 pub mod protocol;
 mod random;
 pub mod recording;
+pub mod service;
 mod shared;
 pub mod simulator;
 pub mod transcript;

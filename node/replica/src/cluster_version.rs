@@ -97,7 +97,8 @@ impl ClusterVersion {
     /// member of release 0.1.0 gets that entry only if it is added or restarted after the agreement, and then stops with an error.
     ///
     /// `id` follows the version. A cluster without an ID adopts the ID in its first agreement entry.
-    pub(crate) fn agreement(self, id: ClusterId) -> Bytes {
+    #[doc(hidden)]
+    pub fn agreement(self, id: ClusterId) -> Bytes {
         let mut command = vec![AGREEMENT];
         self.encode(&mut command);
         if self.has_cluster_ids() {

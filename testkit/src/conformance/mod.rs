@@ -35,8 +35,9 @@
 //!
 //! # Running single checks
 //!
-//! Each guarantee has its own function in [`engine`](mod@engine), [`state_machine`](mod@state_machine), [`log_storage`](mod@log_storage),
-//! [`log_reader`], [`snapshot_storage`](mod@snapshot_storage) or [`transport`](mod@transport). These functions return [`Broken`] instead of
+//! Each guarantee has its own function in [`engine`](mod@engine), [`state_machine`](mod@state_machine),
+//! [`log_storage`](mod@log_storage), [`log_reader`],
+//! [`snapshot_storage`](mod@snapshot_storage) or [`transport`](mod@transport). These functions return [`Broken`] instead of
 //! panicking. Use them to test one guarantee at a time while you write a backend.
 //!
 //! # Limits
@@ -51,10 +52,12 @@
 //! caller therefore fails too.
 
 mod crashes;
+pub mod disk_state_machine;
 mod driven_log;
 pub mod engine;
 pub mod log_reader;
 pub mod log_storage;
+mod script;
 pub mod snapshot_storage;
 pub mod state_machine;
 pub mod transport;
@@ -63,8 +66,10 @@ pub mod waiting;
 mod workload;
 
 use std::fmt;
+use std::path::Path;
 
 use consensus_api::{Engine, LogStorage, StateMachine, Transport};
+use node::{DiskError, DiskStateMachine};
 
 pub use crate::model::Model;
 pub use crashes::{crashes, crashing_log_storage};
@@ -173,4 +178,17 @@ pub fn engine<E: Engine>(options: &E::Options) {
 /// If a guarantee is violated.
 pub fn state_machine<S: StateMachine>(make: impl Fn() -> S, commands: impl Fn() -> Vec<S::Command>) {
     panic_on_violation(state_machine::all(make, commands));
+}
+
+/// Checks the guarantees of a state on disk, in temporary directories. `open` is the function that you pass to `OnDisk::open`. `commands`
+/// returns the commands to apply, which should cover all of your code. `observe` returns a value that is equal for equal states.
+///
+/// # Panics
+/// If a guarantee is violated.
+pub fn disk_state_machine<D: DiskStateMachine, V: PartialEq>(
+    open: impl Fn(&Path) -> Result<D, DiskError> + Send + Sync + 'static,
+    commands: impl Fn() -> Vec<D::Command>,
+    observe: impl Fn(&D) -> V,
+) {
+    panic_on_violation(disk_state_machine::all(open, commands, observe));
 }

@@ -1,12 +1,19 @@
-//! Checks for the guarantees of [`StateMachine`], one function each. They apply the same commands to 2 state machines, and compare the
-//! responses and the snapshots.
+//! Checks for the guarantees of [`StateMachine`], one function each. They apply the same encoded entries to several replicas, through the
+//! code that a node uses, and compare the responses and the states.
+//!
+//! States are compared by their [canonical encoding](Snapshot::write_canonical). All replicas run in this process, within seconds. So the
+//! checks cannot detect a dependency on the process, the machine or the date.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::thread;
+use std::time::{Duration, SystemTime};
 
-use bytes::{Bytes, BytesMut};
-use consensus_api::{ApplyContext, Index, LogTime, Payload, Snapshot, StateMachine};
+use bytes::Bytes;
+use consensus_api::{Failure, Snapshot, StateMachine};
+use node::low_level::Applier;
 
-use super::{Broken, require};
+use super::Broken;
+use super::script::{Script, Subject};
+use crate::encodings::is_same;
 
 const DETERMINISTIC: &str = "StateMachine promise 1 (Deterministic)";
 const TOTAL: &str = "StateMachine promise 2 (Total)";
@@ -20,51 +27,45 @@ pub fn all<S: StateMachine>(
     make: impl Fn() -> S,
     commands: impl Fn() -> Vec<S::Command>,
 ) -> Result<(), Broken> {
-    deterministic(&make, &commands)?;
     total(&make, &commands)?;
+    deterministic(&make, &commands)?;
     restorable(&make, &commands)
 }
 
-/// Returns the apply context of the command with the number `number`. Each entry has 3 commands.
-fn apply_context(number: usize) -> ApplyContext {
-    ApplyContext {
-        index: Index(number as u64 / 3 + 1),
-        offset: number as u32 % 3,
-        time: LogTime(1_000 + number as u64 * 7),
-    }
-}
-
-fn apply<S: StateMachine>(
+/// Records a script of `commands`, and passes it to `check`.
+fn with_script<S: StateMachine>(
     promise: &'static str,
-    machine: &mut S,
-    number: usize,
-    command: S::Command,
-) -> Result<Bytes, Broken> {
-    let command = command
-        .round_trip()
-        .map_err(|error| Broken::new(promise, format!("command {number} is refused: {error}")))?;
-    let applied = catch_unwind(AssertUnwindSafe(|| machine.try_apply(apply_context(number), command)));
-    let response = match applied {
-        Ok(Ok(response)) => response,
-        Ok(Err(failure)) => return Err(Broken::new(promise, format!("command {number} failed: {failure}"))),
-        Err(_) => return Err(Broken::new(promise, format!("command {number} made the state machine panic"))),
+    make: &impl Fn() -> S,
+    commands: Vec<S::Command>,
+    check: impl FnOnce(&Subject<'_, S>, &Script) -> Result<(), Broken>,
+) -> Result<(), Broken> {
+    let is_same = |one: &Applier<S>, other: &Applier<S>| has_same_state(make, one, other);
+    let subject = Subject { promise, make: &|| Ok(make()), is_same: &is_same };
+    check(&subject, &Script::record(&subject, commands)?)
+}
+
+/// Compares the canonical encodings of 2 replicas. A snapshot without a canonical encoding may have hash order.
+fn has_same_state<S: StateMachine>(
+    make: &impl Fn() -> S,
+    one: &Applier<S>,
+    other: &Applier<S>,
+) -> Result<bool, Failure> {
+    let version = one.cluster_version().machine;
+    let canonical = |machine: &S| {
+        let mut bytes = Vec::new();
+        machine.snapshot_at(version).write_canonical(&mut bytes).map(|()| Bytes::from(bytes))
     };
-    let mut bytes = BytesMut::new();
-    let encoded = response.encode(&mut bytes).and_then(|()| response.round_trip().map(drop));
-    encoded.map_err(|error| {
-        Broken::new(promise, format!("the response to command {number} cannot be decoded: {}", error.0))
-    })?;
-    Ok(bytes.freeze())
+    let encode_again = || {
+        let (mut copy, mut bytes) = (make(), Vec::new());
+        one.machine().snapshot_at(version).write_to(&mut bytes).ok()?;
+        copy.restore_at(version, &mut &bytes[..]).ok()?;
+        canonical(&copy).ok()
+    };
+    Ok(is_same(&canonical(one.machine())?, &canonical(other.machine())?, encode_again))
 }
 
-fn snapshot_bytes<S: StateMachine>(promise: &'static str, machine: &S) -> Result<Vec<u8>, Broken> {
-    let mut bytes = Vec::new();
-    let written = machine.snapshot().write_to(&mut bytes);
-    written.map_err(|error| Broken::new(promise, format!("a snapshot cannot be written: {error}")))?;
-    Ok(bytes)
-}
-
-/// Checks that 2 state machines return the same responses to the same commands, and end in the same state.
+/// Checks that replicas return the same responses to the same commands, and end in the same state. One replica runs on another thread, and
+/// in a later second of the wall clock, so this check takes up to 1 s.
 ///
 /// # Errors
 /// The first command with different responses, or the difference of the final states.
@@ -72,19 +73,24 @@ pub fn deterministic<S: StateMachine>(
     make: &impl Fn() -> S,
     commands: &impl Fn() -> Vec<S::Command>,
 ) -> Result<(), Broken> {
-    let (mut one, mut other) = (make(), make());
-    for (number, (a, b)) in commands().into_iter().zip(commands()).enumerate() {
-        let responses =
-            (apply(DETERMINISTIC, &mut one, number, a)?, apply(DETERMINISTIC, &mut other, number, b)?);
-        require(responses.0 == responses.1, DETERMINISTIC, || {
-            format!("command {number} gets 2 different responses")
-        })?;
-    }
-    let snapshots = (snapshot_bytes(DETERMINISTIC, &one)?, snapshot_bytes(DETERMINISTIC, &other)?);
-    require(snapshots.0 == snapshots.1, DETERMINISTIC, || "the same commands lead to two states".to_owned())
+    with_script(DETERMINISTIC, make, commands(), |subject, script| {
+        let (one, other) = (script.replica(subject, script.len())?, script.replica(subject, script.len())?);
+        subject.require_same(&one, &other, "the same commands lead to two states")?;
+        let into_second = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().subsec_millis();
+        thread::sleep(Duration::from_millis(1001 - u64::from(into_second)));
+        let (mut later, who) = (subject.start()?, "a replica that runs later and on another thread");
+        let runtime = tokio::runtime::Handle::try_current().ok();
+        let apply = || {
+            let _guard = runtime.as_ref().map(tokio::runtime::Handle::enter);
+            script.apply(DETERMINISTIC, &mut later, 0..script.len(), 1, who)
+        };
+        thread::scope(|scope| scope.spawn(apply).join())
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+        subject.require_same(&one, &later, format_args!("{who} ends in another state"))
+    })
 }
 
-/// Checks that every command returns a response that can be encoded and decoded.
+/// Checks that every command returns a response that can be encoded and decoded, and that every timer ends.
 ///
 /// # Errors
 /// The command that failed or panicked.
@@ -92,11 +98,7 @@ pub fn total<S: StateMachine>(
     make: &impl Fn() -> S,
     commands: &impl Fn() -> Vec<S::Command>,
 ) -> Result<(), Broken> {
-    let mut machine = make();
-    for (number, command) in commands().into_iter().enumerate() {
-        apply(TOTAL, &mut machine, number, command)?;
-    }
-    Ok(())
+    with_script(TOTAL, make, commands(), |_, _| Ok(()))
 }
 
 /// Checks that a snapshot is unaffected by later commands, and that a state machine restored from it behaves like the original.
@@ -107,43 +109,5 @@ pub fn restorable<S: StateMachine>(
     make: &impl Fn() -> S,
     commands: &impl Fn() -> Vec<S::Command>,
 ) -> Result<(), Broken> {
-    let count = commands().len();
-    for applied_count in [0, count / 3, count / 2, count] {
-        let mut original = make();
-        let mut rest = commands().into_iter().enumerate();
-        for (number, command) in rest.by_ref().take(applied_count) {
-            apply(RESTORABLE, &mut original, number, command)?;
-        }
-        let snapshot = original.snapshot();
-        let at_once = snapshot_bytes(RESTORABLE, &original)?;
-        let mut responses = Vec::new();
-        for (number, command) in rest {
-            responses.push(apply(RESTORABLE, &mut original, number, command)?);
-        }
-        let mut later = Vec::new();
-        snapshot.write_to(&mut later).map_err(|error| Broken::new(RESTORABLE, error.to_string()))?;
-        require(later == at_once, RESTORABLE, || {
-            format!("a snapshot taken after {applied_count} commands changes with later ones")
-        })?;
-        let mut restored = make();
-        let read = restored.restore(&mut &later[..]);
-        read.map_err(|failure| {
-            Broken::new(RESTORABLE, format!("after {applied_count} commands: {failure}"))
-        })?;
-        for ((number, command), expected) in
-            commands().into_iter().enumerate().skip(applied_count).zip(responses)
-        {
-            let response = apply(RESTORABLE, &mut restored, number, command)?;
-            require(response == expected, RESTORABLE, || {
-                format!(
-                    "restored after {applied_count} commands, the state machine gives another response to command {number}"
-                )
-            })?;
-        }
-        let snapshots = (snapshot_bytes(RESTORABLE, &original)?, snapshot_bytes(RESTORABLE, &restored)?);
-        require(snapshots.0 == snapshots.1, RESTORABLE, || {
-            format!("restored after {applied_count} commands, the state machine ends in another state")
-        })?;
-    }
-    Ok(())
+    with_script(RESTORABLE, make, commands(), |subject, script| script.check_snapshots(subject))
 }

@@ -1,0 +1,249 @@
+//! [`Drive`]: the disk of a simulated member. It holds the log in memory, and the database in a temporary directory.
+//!
+//! A crash loses a random suffix of the log's queued batches. It also replaces the database's files with an image, so that the destructor of
+//! the database has no effect. A killed process leaves the current image. A power loss leaves any image since the last flush.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use consensus_api::{
+    Batch, GroupId, GroupStorage, Identity, LogRemoval, LogStorage, Recovered, RecoveredGroups,
+    SnapshotStorage, StorageError, StoreId, WriteSeq,
+};
+use node::{MemoryLog, MemoryReader, SharedMemoryLog};
+use tempfile::TempDir;
+
+use crate::Random;
+use crate::database_image::DatabaseImage;
+use crate::hosts::{Disk, DiskFault};
+use crate::shared::Shared;
+
+/// An image is taken after 1 in this many commits.
+const IMAGE_ONE_IN: u64 = 8;
+
+/// A shared handle to the disk of a member.
+#[derive(Clone)]
+pub(super) struct Drive(Shared<State>);
+
+struct State {
+    rng: Random,
+    /// The number of operations that succeed before the power fails.
+    operations_left: Option<u64>,
+    is_off: bool,
+    is_open: bool,
+    logs: SharedMemoryLog,
+    store: Option<StoreId>,
+    writes: Writes,
+    directory: TempDir,
+    /// The image of the last flush, and at most 1 later image. Empty for a state in memory.
+    images: Vec<Arc<DatabaseImage>>,
+    /// The image that the next start finds.
+    left_by_crash: Option<io::Result<Arc<DatabaseImage>>>,
+}
+
+/// The log writes of the running process.
+#[derive(Default)]
+struct Writes {
+    log: Option<MemoryLog>,
+    queued: Vec<(WriteSeq, Batch)>,
+    /// The last durable write, until it is reported.
+    durable: Option<WriteSeq>,
+    storage_waker: Option<Waker>,
+    log_waker: Option<Waker>,
+}
+
+impl Writes {
+    /// Makes the first `count` queued batches durable, and drops the other batches.
+    fn write(&mut self, count: usize) -> Result<(), StorageError> {
+        for (seq, batch) in self.queued.drain(..).take(count) {
+            self.log.as_mut().ok_or(StorageError::Poisoned)?.submit(seq, batch)?;
+            self.durable = Some(seq);
+        }
+        Ok(())
+    }
+}
+
+impl Drive {
+    pub(super) fn new(rng: Random) -> io::Result<Self> {
+        Ok(Self(Shared::new(State {
+            rng,
+            operations_left: None,
+            is_off: false,
+            is_open: false,
+            logs: SharedMemoryLog::new(),
+            store: None,
+            writes: Writes::default(),
+            directory: tempfile::tempdir()?,
+            images: Vec::new(),
+            left_by_crash: None,
+        })))
+    }
+
+    /// Returns the directory for a state on disk.
+    pub(super) fn directory(&self) -> PathBuf {
+        self.0.lock().directory.path().to_owned()
+    }
+
+    /// Returns whether the power has failed. The node may then stop with any error.
+    pub(super) fn is_off(&self) -> bool {
+        self.0.lock().is_off
+    }
+
+    /// Begins a write of the log or the database. Fails if the power fails first.
+    pub(super) fn begin_operation(&self) -> io::Result<()> {
+        let state = &mut *self.0.lock();
+        state.is_off |= state.operations_left == Some(0);
+        state.operations_left = state.operations_left.map(|left| left.saturating_sub(1));
+        if state.is_off { Err(io::Error::other("the simulated power has failed")) } else { Ok(()) }
+    }
+
+    /// Replaces the database's files with the files that the last crash has left.
+    pub(super) fn recover_database(&self) -> io::Result<()> {
+        let state = &mut *self.0.lock();
+        state.left_by_crash.take().map_or(Ok(()), |image| image?.write_to(state.directory.path()))
+    }
+
+    /// Records that a database was opened. A new database is durable.
+    pub(super) fn database_opened(&self) -> io::Result<()> {
+        let is_new = self.0.lock().images.is_empty();
+        if is_new { self.database_flushed() } else { Ok(()) }
+    }
+
+    /// Records that the database's current files are durable.
+    pub(super) fn database_flushed(&self) -> io::Result<()> {
+        let state = &mut *self.0.lock();
+        state.images = vec![Arc::new(DatabaseImage::of(state.directory.path())?)];
+        Ok(())
+    }
+
+    /// Records a commit, which a power loss may or may not keep.
+    pub(super) fn database_committed(&self) -> io::Result<()> {
+        let state = &mut *self.0.lock();
+        if state.rng.one_in(IMAGE_ONE_IN) {
+            state.images.truncate(1);
+            state.images.push(Arc::new(DatabaseImage::of(state.directory.path())?));
+        }
+        Ok(())
+    }
+}
+
+impl Disk for Drive {
+    type Storage = Self;
+
+    fn open(&mut self) -> Result<Self, StorageError> {
+        let state = &mut *self.0.lock();
+        (state.writes, state.operations_left) = (Writes::default(), None);
+        (state.is_open, state.is_off) = (true, false);
+        Ok(self.clone())
+    }
+
+    fn let_power_fail_after(&mut self, operations: u64) {
+        self.0.lock().operations_left = Some(operations);
+    }
+
+    fn crash(&mut self) {
+        self.kill();
+        let state = &mut *self.0.lock();
+        let Some(Ok(current)) = &state.left_by_crash else { return };
+        let drawn = state.rng.below(state.images.len() as u64 + 1) as usize;
+        let image = state.images.get(drawn).unwrap_or(current).clone();
+        (state.images, state.left_by_crash) = (vec![image.clone()], Some(Ok(image)));
+    }
+
+    fn kill(&mut self) {
+        let state = &mut *self.0.lock();
+        if !std::mem::take(&mut state.is_open) {
+            return;
+        }
+        let written = state.rng.between(0, state.writes.queued.len() as u64) as usize;
+        state.writes.write(written).expect("a log in memory accepts every batch");
+        // The wakers hold tasks, and the tasks hold this drive.
+        (state.writes, state.is_off) = (Writes::default(), true);
+        if !state.images.is_empty() {
+            state.left_by_crash = Some(DatabaseImage::of(state.directory.path()).map(Arc::new));
+        }
+    }
+
+    fn strike(&mut self, _: DiskFault, _: &mut Random) -> bool {
+        false
+    }
+
+    fn calm(&mut self) {
+        self.0.lock().operations_left = None;
+    }
+}
+
+impl GroupStorage for Drive {
+    type Log = DriveLog;
+
+    fn attach(&mut self, identity: &Identity) -> Result<RecoveredGroups, StorageError> {
+        let state = &mut *self.0.lock();
+        let store = match state.store {
+            Some(store) => store,
+            None => *state.store.insert(state.logs.attach(identity)?.store),
+        };
+        Ok(RecoveredGroups { store, ..RecoveredGroups::default() })
+    }
+
+    fn groups(&self) -> Vec<GroupId> {
+        self.0.lock().logs.groups()
+    }
+
+    fn log(&mut self, group: GroupId) -> Result<DriveLog, StorageError> {
+        let state = &mut *self.0.lock();
+        state.writes.log = Some(state.logs.log(group)?);
+        Ok(DriveLog { durable: state.logs.log(group)?, drive: self.clone() })
+    }
+
+    fn remove(&mut self, group: GroupId) -> LogRemoval {
+        self.0.lock().logs.remove(group)
+    }
+
+    fn poll_work(&mut self, cx: &mut Context<'_>, _: &mut Vec<GroupId>) -> Result<(), StorageError> {
+        self.0.lock().writes.storage_waker = Some(cx.waker().clone());
+        if self.0.lock().writes.queued.is_empty() {
+            return Ok(());
+        }
+        self.begin_operation().map_err(|_| StorageError::Poisoned)?;
+        let writes = &mut self.0.lock().writes;
+        writes.log_waker.take().into_iter().for_each(Waker::wake);
+        writes.write(usize::MAX)
+    }
+}
+
+/// The log of the only group on a [`Drive`].
+pub(super) struct DriveLog {
+    durable: MemoryLog,
+    drive: Drive,
+}
+
+impl LogStorage for DriveLog {
+    type Reader = MemoryReader;
+
+    fn attach(&mut self, identity: &Identity) -> Result<Recovered, StorageError> {
+        self.durable.attach(identity)
+    }
+
+    fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {
+        let writes = &mut self.drive.0.lock().writes;
+        writes.queued.push((seq, batch));
+        writes.storage_waker.take().into_iter().for_each(Waker::wake);
+        Ok(())
+    }
+
+    fn poll_durable(&mut self, cx: &mut Context<'_>) -> Poll<Result<WriteSeq, StorageError>> {
+        let writes = &mut self.drive.0.lock().writes;
+        writes.log_waker = Some(cx.waker().clone());
+        writes.durable.take().map_or(Poll::Pending, |seq| Poll::Ready(Ok(seq)))
+    }
+
+    fn reader(&self) -> MemoryReader {
+        self.durable.reader()
+    }
+
+    fn snapshots(&self) -> Box<dyn SnapshotStorage> {
+        self.durable.snapshots()
+    }
+}

@@ -1,0 +1,214 @@
+//! Runs your state machine or your database on a simulated cluster with faults, and compares the replicas.
+//!
+//! ```
+//! use consensus_api::{ApplyContext, Engine, StateMachine, snapshot_with_serde};
+//! use quorate_testkit::service::Service;
+//!
+//! #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+//! struct Counter(u64);
+//!
+//! impl StateMachine for Counter {
+//!     type Command = u64;
+//!     type Response = u64;
+//!
+//!     fn apply(&mut self, _: ApplyContext, add: u64) -> u64 {
+//!         self.0 += add;
+//!         self.0
+//!     }
+//!
+//!     snapshot_with_serde!();
+//! }
+//!
+//! fn counter_survives_faults<E: Engine>() {
+//!     Service::in_memory(Counter::default, |random| random.below(10), |counter| counter.0).simulate::<E>(0..20);
+//! }
+//! ```
+//!
+//! Each seed runs 3 real nodes in the [simulator of hosts](crate::hosts), and adds a fourth node if the engine supports that.
+//! `docs/testing-a-service.md` lists the faults, the checks and the limits.
+
+mod clients;
+mod drive;
+mod history;
+mod member;
+mod outbox;
+mod probe;
+mod run;
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Debug};
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use consensus_api::{Engine, NodeId, StateMachine};
+use node::{DiskError, DiskStateMachine, NodeConfig, OnDisk, Outbox};
+
+use self::history::Observation;
+use self::outbox::OutboxAccess;
+use crate::Random;
+
+/// A service under test. `S` is its state machine, and `Earlier` is the state machine of the program that it is upgraded from.
+pub struct Service<S: StateMachine, Earlier: StateMachine = S> {
+    program: Program<S>,
+    earlier: Option<Program<Earlier>>,
+}
+
+/// One release of a service.
+struct Program<S: StateMachine> {
+    /// Creates the state machine. A state on disk uses the directory.
+    open: Arc<OpenFn<S>>,
+    command: Arc<CommandFn<S::Command>>,
+    observe: Arc<ObserveFn<S>>,
+    configure: Arc<dyn Fn(NodeId, NodeConfig) -> NodeConfig + Send + Sync>,
+    outbox: Option<OutboxAccess<S>>,
+}
+
+type OpenFn<S> = dyn Fn(&Path) -> Result<S, DiskError> + Send + Sync;
+type CommandFn<C> = dyn Fn(&mut Random) -> C + Send + Sync;
+type ObserveFn<S> = dyn Fn(&S) -> Box<dyn Observation> + Send + Sync;
+
+impl<S: StateMachine> Clone for Program<S> {
+    fn clone(&self) -> Self {
+        let (open, command) = (self.open.clone(), self.command.clone());
+        Self { open, command, observe: self.observe.clone(), configure: self.configure.clone(), ..*self }
+    }
+}
+
+impl<S: StateMachine> Service<S> {
+    /// Describes a service whose state is in memory.
+    ///
+    /// * `make` returns the initial state, at each start of a node.
+    /// * `command` draws a client's command. The commands should cover all of your code.
+    /// * `observe` returns a value that is equal for equal states, such as a clone of the state. It runs after each batch of commands, and
+    ///   may assert your invariants.
+    pub fn in_memory<V: PartialEq + Debug + Send + 'static>(
+        make: impl Fn() -> S + Send + Sync + 'static,
+        command: impl Fn(&mut Random) -> S::Command + Send + Sync + 'static,
+        observe: impl Fn(&S) -> V + Send + Sync + 'static,
+    ) -> Self {
+        Self::new(
+            Arc::new(move |_| Ok(make())),
+            Arc::new(command),
+            Arc::new(move |state| Box::new(observe(state))),
+        )
+    }
+
+    fn new(open: Arc<OpenFn<S>>, command: Arc<CommandFn<S::Command>>, observe: Arc<ObserveFn<S>>) -> Self {
+        let program =
+            Program { open, command, observe, configure: Arc::new(|_, config| config), outbox: None };
+        Self { program, earlier: None }
+    }
+
+    /// Starts the cluster with the program `earlier`, and upgrades the members one at a time during the faults.
+    ///
+    /// Both programs must give the same encoded response to the same entry. Observed states are compared only within a program.
+    pub fn upgraded_from<Earlier: StateMachine>(self, earlier: Service<Earlier>) -> Service<S, Earlier> {
+        Service { program: self.program, earlier: Some(earlier.program) }
+    }
+}
+
+impl<D: DiskStateMachine> Service<OnDisk<D>> {
+    /// Describes a service whose state is in a database. Each node gets a temporary directory.
+    ///
+    /// `open` is the function that you pass to [`OnDisk::open`]. `command` and `observe` are as for [`in_memory`](Self::in_memory).
+    pub fn on_disk<V: PartialEq + Debug + Send + 'static>(
+        open: impl Fn(&Path) -> Result<D, DiskError> + Send + Sync + 'static,
+        command: impl Fn(&mut Random) -> D::Command + Send + Sync + 'static,
+        observe: impl Fn(&D) -> V + Send + Sync + 'static,
+    ) -> Self {
+        let open = Arc::new(open);
+        let open = move |directory: &Path| {
+            let open = open.clone();
+            OnDisk::open(directory, move |path| open(path))
+        };
+        Self::new(Arc::new(open), Arc::new(command), Arc::new(move |state| Box::new(observe(state))))
+    }
+}
+
+impl<S: StateMachine, Earlier: StateMachine> Service<S, Earlier> {
+    /// Delivers the service's [`Outbox`] to a receiver that is slow, fails at random, and checks the fencing tokens.
+    #[must_use]
+    pub fn with_outbox(mut self) -> Self
+    where
+        S: Outbox<S::Command>,
+    {
+        self.program.outbox = Some(OutboxAccess::new());
+        self
+    }
+
+    /// Changes the options of each node, for example to add labels. `configure` gets the options that the seed has drawn.
+    #[must_use]
+    pub fn configure(
+        mut self,
+        configure: impl Fn(NodeId, NodeConfig) -> NodeConfig + Send + Sync + 'static,
+    ) -> Self {
+        self.program.configure = Arc::new(configure);
+        self
+    }
+
+    /// Runs each of `seeds` on the engine `E` with its default options. Returns the sum of the [counts](Report::counts).
+    ///
+    /// # Panics
+    /// At the first seed that fails, with the seed and the cause.
+    #[track_caller]
+    pub fn simulate<E: Engine>(&self, seeds: Range<u64>) -> BTreeMap<&'static str, u64> {
+        let mut counts = BTreeMap::new();
+        for seed in seeds {
+            match self.run_seed::<E>(seed, E::Options::default()) {
+                Ok(report) => report
+                    .counts
+                    .into_iter()
+                    .for_each(|(what, count)| *counts.entry(what).or_default() += count),
+                Err(failed) => panic!("{failed}"),
+            }
+        }
+        counts
+    }
+
+    /// Runs one seed on the engine `E` with `options`.
+    ///
+    /// # Errors
+    /// The first failed check or panic.
+    pub fn run_seed<E: Engine>(&self, seed: u64, options: E::Options) -> Result<Report, Failed> {
+        run::run::<E, S, Earlier>(self, seed, options)
+    }
+}
+
+impl<S: StateMachine, Earlier: StateMachine> Debug for Service<S, Earlier> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Service").field("upgrades", &self.earlier.is_some()).finish_non_exhaustive()
+    }
+}
+
+/// Statistics of a run in which all checks passed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Report {
+    /// See [`Simulation::digest`](crate::hosts::Simulation::digest).
+    pub digest: u64,
+    /// The number of events of each kind, such as `"commands applied"` or `"snapshots restored"`.
+    pub counts: BTreeMap<&'static str, u64>,
+}
+
+/// The failure of a run.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Failed {
+    /// The seed, which repeats the run.
+    pub seed: u64,
+    /// The name of the engine.
+    pub engine: &'static str,
+    /// The failed check, or the message of a panic.
+    pub cause: String,
+    /// The last faults and restarts before the failure, one in each line.
+    pub journal: String,
+}
+
+impl fmt::Display for Failed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "seed {} fails on {}: {}\n{}", self.seed, self.engine, self.cause, self.journal)
+    }
+}
+
+impl std::error::Error for Failed {}
