@@ -2,7 +2,10 @@
 
 mod broken;
 mod engines_and_machines;
+#[path = "../groups/services/jobs.rs"]
+mod jobs;
 mod reopenable_log;
+mod services;
 
 use quorate::config::{FileLogConfig, TcpConfig};
 use quorate::local::{LocalNetwork, MemoryLog};

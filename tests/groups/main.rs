@@ -21,6 +21,7 @@ mod incidents;
 mod load;
 mod options;
 mod seeds;
+mod services;
 #[cfg(feature = "raft")]
 mod shrinking;
 mod simulator;

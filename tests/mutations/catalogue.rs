@@ -27,7 +27,20 @@ const OF_INCARNATIONS: [&str; 4] = [
     "node/session-id-is-a-position",
 ];
 
+/// The bugs that need a state on disk, a timer or a change stream.
+pub(crate) const OF_SERVICES: [&str; 4] = [
+    "node/checkpoint-without-flush",
+    "node/duplicates-not-recorded",
+    "node/sessions-not-journaled",
+    "node/timer-fires-again",
+];
+
 impl Mutation {
+    /// Returns whether the simulation of a service searches for this bug.
+    pub(crate) fn is_of_services(self) -> bool {
+        OF_SERVICES.contains(&self.name)
+    }
+
     /// Returns whether the simulation of incarnations searches for this bug.
     pub(crate) fn is_of_incarnations(self) -> bool {
         OF_INCARNATIONS.contains(&self.name)
@@ -43,6 +56,8 @@ impl Mutation {
         match self.name.split('/').next().expect("a name has two halves") {
             "file" if self.is_of_groups() => "files of groups",
             _ if self.is_of_groups() => "host",
+            _ if self.is_of_services() => "services",
+            _ if self.name == "node/promoted-before-applied" => "slow state machines",
             of_crate => of_crate,
         }
     }
@@ -88,6 +103,8 @@ pub(crate) const ALL: &[Mutation] = &[
     mutation("node/behind-for-ever", "a member that was away refuses one whose disk was replaced meanwhile, for good"),
     mutation("node/bootstrap-without-all-members", "a disk votes before every initial member has connected"),
     mutation("node/cache-never-shrinks", "entries never leave memory"),
+    mutation("node/checkpoint-without-flush", "the log is compacted although the database is not flushed"),
+    mutation("node/duplicates-not-recorded", "a change stream includes the retries of sessions"),
     mutation("node/forwarded-twice", "a duplicate of a forwarded proposal is proposed again"),
     mutation("node/full-log-takes-commands", "a node whose disk is full writes commands into the space that is reserved for its votes"),
     mutation("node/held-message-sent-though-overwritten", "a message that waited for its write is sent though the write was replaced"),
@@ -97,6 +114,7 @@ pub(crate) const ALL: &[Mutation] = &[
     mutation("node/log-time-not-restored", "a snapshot does not bring back the log's time"),
     mutation("node/nothing-is-held-back", "a message that depends on a write is sent before the write is durable"),
     mutation("node/own-clock-believed", "a member uses its own wall clock alone, not those of a majority"),
+    mutation("node/promoted-before-applied", "a learner is promoted before its state machine has caught up"),
     mutation("node/quarantine-keeps-its-vote", "a disk that took the place of a damaged one has its vote at once"),
     mutation("node/read-before-applied", "a read does not wait until its index is applied"),
     mutation("node/relay-ended-by-another", "any follower's report ends a snapshot transfer that was delegated to another follower"),
@@ -108,11 +126,13 @@ pub(crate) const ALL: &[Mutation] = &[
     mutation("node/requests-never-expire", "requests have no deadline"),
     mutation("node/response-to-earlier-incarnation", "an answer meant for a read before a restart answers a later read"),
     mutation("node/session-id-is-a-position", "a session ID is a log position, which a later incarnation gives out again"),
+    mutation("node/sessions-not-journaled", "a state on disk does not commit the changes of the sessions with its commands"),
     mutation("node/settled-too-early", "a request goes again though its entry is committed and not yet applied"),
     mutation("node/snapshot-of-the-wrong-index", "a snapshot's mark is one short of what it holds"),
     mutation("node/snapshot-without-sessions", "a snapshot does not bring back the sessions"),
     mutation("node/stale-block-shipped", "entries that were encoded before they were replaced go out"),
     mutation("node/stale-without-bound", "a read that may lag is answered however old the state is"),
+    mutation("node/timer-fires-again", "every proposal of a timer's command is applied"),
     mutation("node/truncated-entries-stay-cached", "entries that were truncated stay in memory"),
     mutation("node/unknown-proposed-again", "a proposal with an unknown outcome is proposed again"),
     mutation("paxos/accept-below-the-promise", "an acceptor obeys a ballot lower than its promise"),

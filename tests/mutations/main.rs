@@ -10,10 +10,16 @@ mod alone;
 mod catalogue;
 mod hosted;
 mod incarnations;
+#[path = "../groups/services/jobs.rs"]
+mod jobs;
 #[cfg(feature = "file")]
 mod older_copy;
 #[path = "../simulation/options.rs"]
 mod options;
+#[path = "../groups/services/programs.rs"]
+#[allow(dead_code, reason = "the seeded bugs need only the program on disk")]
+mod programs;
+mod services;
 mod simulated;
 mod table;
 mod tested;

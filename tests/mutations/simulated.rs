@@ -6,7 +6,7 @@ use quorate::{MultiPaxos, Raft};
 use testkit::simulator::{Plan, Run};
 
 use crate::catalogue::Mutation;
-use crate::{hosted, incarnations, options};
+use crate::{hosted, incarnations, options, services};
 
 /// Number of events in the fault phase of each seed.
 const STEPS: u64 = 3000;
@@ -30,6 +30,8 @@ pub(crate) fn search_seeds(mutation: Mutation, least: u64, most: u64) -> SearchR
             shows_on_hosts(mutation, seed)
         } else if mutation.is_of_incarnations() {
             shows_in_incarnations(mutation, seed)
+        } else if mutation.is_of_services() {
+            services::failure(mutation.name, seed).map(|property| (Raft::NAME.0, property.to_owned()))
         } else if mutation.name.starts_with("raft/") {
             shows::<Raft>(mutation, seed)
         } else if mutation.name.starts_with("paxos/") {

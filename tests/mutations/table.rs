@@ -25,7 +25,7 @@ ordinary builds contain none of them), and each must be caught by at least one l
 
 * *Simulator*: the number of seeds, of 3,000 events each, that caught the bug; and the first seed, engine and property that caught it. Bugs
   that need several groups are looked for by the [simulator of hosts](testing.md#hosts-with-many-groups), on Raft. So are bugs that need
-  [several incarnations](testing.md#incarnations).
+  [several incarnations](testing.md#incarnations), and bugs that need [a service](../testing-a-service.md) with a database or timers.
 * *Tests*: how many tests of the crate with the bug fail. For a bug of the host, how many [incidents of groups](incidents.md#many-groups-in-one-process).
 
 The simulator misses most bugs of leases, though it asks at every step whether a leader that has been succeeded would still answer from its
@@ -157,6 +157,9 @@ fn row(bug: Mutation) -> String {
         let comma = if tests.is_empty() { "" } else { ", " };
         let _ = write!(tests, "{comma}{layer}: {failing}");
     }
+    if tests.is_empty() {
+        tests.push('–');
+    }
     format!("| `{}` | {} | {simulated} | {detected_by} | {tests} |\n", bug.name, bug.what)
 }
 
@@ -166,7 +169,10 @@ pub(crate) fn rows(page: &str) -> Vec<(String, bool)> {
     rows.map(|row| {
         let cells: Vec<&str> = row.split(" | ").collect();
         let name = cells[0].trim_end_matches('`').to_owned();
-        let tested = cells[4].trim_end_matches(" |").split(", ").any(|layer| !layer.ends_with(": none"));
+        let tested = cells[4]
+            .trim_end_matches(" |")
+            .split(", ")
+            .any(|layer| !layer.ends_with(": none") && layer != "–");
         (name, is_detected_by_simulator(row) || tested)
     })
     .collect()

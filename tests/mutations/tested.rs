@@ -30,7 +30,11 @@ pub(crate) fn suites(part: &str) -> &'static [(&'static str, &'static [&'static 
         ("storage tests of groups", &["-p", "quorate-storage-file", ON, "--test", "storage", "groups::"]);
     const HOST: (&str, &[&str]) =
         ("incidents of groups", &["-p", "quorate-tests", ROOT_ON, "--test", "groups", "incidents::raft::"]);
+    const SLOW_APPLY: (&str, &[&str]) =
+        ("cluster tests", &["-p", "quorate-tests", ROOT_ON, "--test", "cluster", "slow_apply::"]);
     match part {
+        "services" => &[],
+        "slow state machines" => &[SLOW_APPLY],
         "host" => &[HOST],
         "files of groups" => &[FILES_OF_GROUPS],
         "raft" => &[RAFT],
