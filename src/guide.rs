@@ -7,6 +7,7 @@
 //! | [Writing a state machine](state_machine) | what `apply` must never do, encodings, and a large state |
 //! | [A state on disk](disk_state) | replicating SQLite or another embedded database |
 //! | [Timers, events and changes](events) | timers, the outbox, change streams, and the members with their labels |
+//! | [Testing a service](testing_a_service) | your state machine or database on a simulated cluster with crashes |
 //! | [Writes, reads and errors](requests) | which read level to choose; whether a failed request happened, and may be retried |
 //! | [Clients](clients) | exactly-once clients in other processes, their limits, and how to secure their port |
 //! | [The service's own port](own_port) | members and clients on your HTTP server's port, a Unix socket or any other stream |
@@ -60,6 +61,7 @@ pages! {
     state_machine "state-machine",
     disk_state "disk-state",
     events "events",
+    testing_a_service "testing-a-service",
     requests "requests",
     clients "clients",
     own_port "own-port",
