@@ -82,6 +82,8 @@ pub(super) struct History {
     last_timer: Option<(Source, u64)>,
     /// The sequence numbers of all events that were in an outbox.
     pub(super) events: BTreeSet<u64>,
+    /// The members whose program in memory has received a database. They stop, and restart with the new program.
+    pub(super) outdated: BTreeSet<NodeId>,
     pub(super) counts: BTreeMap<&'static str, u64>,
     pub(super) violation: Option<String>,
 }
@@ -94,6 +96,13 @@ impl History {
     /// Records a violation, unless there is an earlier violation.
     pub(super) fn violate(&mut self, what: impl Display) {
         self.violation.get_or_insert_with(|| what.to_string());
+    }
+
+    /// Records that `replica` has stopped or cannot start, which is a violation unless the replica is outdated.
+    pub(super) fn record_stop(&mut self, replica: Replica, cause: impl Display) {
+        if !(replica.runs_earlier_program && replica.node.is_some_and(|node| self.outdated.contains(&node))) {
+            self.violate(cause);
+        }
     }
 
     /// Records a command of the state machine `S`.

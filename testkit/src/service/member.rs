@@ -72,7 +72,8 @@ impl<S: StateMachine> Member<S> {
     async fn supervise(&self) {
         let Err(error) = self.node.run_until(pending::<()>()).await else { return };
         if !self.recorder.drive.is_off() {
-            self.history().violate(format_args!("{}: {error}", self.recorder.replica));
+            let replica = self.recorder.replica;
+            self.history().record_stop(replica, format_args!("{replica}: {error}"));
         }
         self.process.exit(error);
     }

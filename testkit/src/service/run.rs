@@ -61,7 +61,8 @@ pub(super) fn run<E: Engine, S: StateMachine, Earlier: StateMachine>(
     let (program, earlier, shared) = (service.program.clone(), service.earlier.clone(), cluster.clone());
     let start = move |boot: Boot<Drive>| {
         let node = boot.process.id();
-        let earlier = earlier.as_ref().filter(|_| shared.not_upgraded.lock().contains(&node));
+        let is_outdated = shared.history.lock().outdated.contains(&node);
+        let earlier = earlier.as_ref().filter(|_| !is_outdated && shared.not_upgraded.lock().contains(&node));
         let replica = Replica { node: Some(node), runs_earlier_program: earlier.is_some() };
         let started = node::caught(|| match earlier {
             Some(earlier) => shared.start::<E, _>(boot, earlier, replica, options.clone()),
@@ -69,7 +70,7 @@ pub(super) fn run<E: Engine, S: StateMachine, Earlier: StateMachine>(
         });
         let started = started.unwrap_or_else(|panic| Err(panic.into()));
         ready(started.inspect_err(|error| {
-            shared.history.lock().violate(format_args!("{replica} cannot start: {error}"));
+            shared.history.lock().record_stop(replica, format_args!("{replica} cannot start: {error}"));
         }))
     };
     let mut drives = cluster.drives.clone().into_iter();
