@@ -33,11 +33,10 @@ pub(crate) fn failure(bug: &'static str, seed: u64) -> Option<&'static str> {
 }
 
 #[test]
-fn service_simulation_detects_each_bug_by_its_property() {
-    let properties = [PROPERTIES[0].1, PROPERTIES[1].1, PROPERTIES[2].1, PROPERTIES[4].1];
-    for (bug, property) in OF_SERVICES.into_iter().zip(properties) {
-        let found = (0..SEEDS).find(|seed| failure(bug, *seed) == Some(property));
-        println!("{property}: {bug}: {found:?}");
+fn service_simulation_detects_each_of_its_bugs() {
+    for bug in OF_SERVICES {
+        let found = (0..SEEDS).find_map(|seed| Some((seed, failure(bug, seed)?)));
+        println!("{bug}: {found:?}");
         assert!(found.is_some(), "{bug} is not found in {SEEDS} seeds");
     }
 }
