@@ -8,3 +8,7 @@ pub use replica::{
     Action, Applier, ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, LoadPurpose, OutgoingFrame, Outputs,
     PointInTime, Replica, ReplicaSetup, Reply, Tickets, describe,
 };
+
+// For the simulator of `quorate-testkit`.
+#[doc(hidden)]
+pub use replica::NEEDS_DISK_STATE;

@@ -56,6 +56,7 @@ pub use compat::{CompactionPolicy, Options, Start};
 // Internals for `quorate-node`.
 #[doc(hidden)]
 pub use {
+    applier::NEEDS_DISK_STATE,
     applier::catch_panic,
     applier::disk::REPLACE_NODE,
     applier::initial_snapshot::{initial_version, write_initial_snapshot},

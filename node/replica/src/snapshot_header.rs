@@ -3,7 +3,7 @@
 //! ```text
 //!  0  u64  format
 //!  8  u64  log time
-//! 16  u32  length, then the agreed version and the cluster's origin, if any; only in format 3
+//! 16  u32  length, then the agreed version and the cluster's origin, if any; only in formats 3 and 4
 //!          after an origin: the state of timers and labels, and the skipped commands, if the writer knew them
 //! ```
 
@@ -27,8 +27,13 @@ pub struct SnapshotHeader {
     pub(crate) extension: Bytes,
     /// Whether the sessions follow. True for every snapshot that this release writes.
     pub(crate) has_sessions: bool,
+    /// Whether the state machine's data refers to a database, which only a state on disk can restore.
+    pub(crate) is_on_disk: bool,
 }
 
+/// The format of a state on disk. Its layout equals [`WITH_AGREEMENT`]. The number keeps releases without states on disk from passing a
+/// database to `StateMachine::restore`.
+const ON_DISK: u64 = 4;
 /// The format with an agreed version and with sessions.
 const WITH_AGREEMENT: u64 = 3;
 /// The format with sessions and without an agreed version. Release 0.1.0 can read it.
@@ -37,16 +42,21 @@ const WITHOUT_SESSIONS: u64 = 1;
 
 impl SnapshotHeader {
     pub(crate) const fn new(time: LogTime, version: ClusterVersion) -> Self {
-        Self { time, version, origin: None, extension: Bytes::new(), has_sessions: true }
+        Self { time, version, origin: None, extension: Bytes::new(), has_sessions: true, is_on_disk: false }
     }
 
     /// Writes the header in the oldest format that can hold it.
     pub(crate) fn write_to(&self, out: &mut dyn Write) -> io::Result<()> {
-        let has_agreed = self.version != ClusterVersion::default();
-        let format = if has_agreed { WITH_AGREEMENT } else { WITH_SESSIONS };
+        let format = if self.is_on_disk {
+            ON_DISK
+        } else if self.version == ClusterVersion::default() {
+            WITH_SESSIONS
+        } else {
+            WITH_AGREEMENT
+        };
         out.write_all(&format.to_le_bytes())?;
         out.write_all(&self.time.0.to_le_bytes())?;
-        if has_agreed {
+        if format != WITH_SESSIONS {
             let mut agreed = Vec::new();
             self.version.encode(&mut agreed);
             if let Some(origin) = &self.origin {
@@ -66,6 +76,7 @@ impl SnapshotHeader {
         from.read_exact(&mut time)?;
         let header = Self::new(LogTime(u64::from_le_bytes(time)), ClusterVersion::default());
         match u64::from_le_bytes(format) {
+            ON_DISK => Self { is_on_disk: true, ..header }.read_agreement(from),
             WITH_AGREEMENT => header.read_agreement(from),
             WITH_SESSIONS => Ok(header),
             WITHOUT_SESSIONS => Ok(Self { has_sessions: false, ..header }),
@@ -77,7 +88,7 @@ impl SnapshotHeader {
     pub fn len_with_sessions(bytes: &[u8]) -> Option<u64> {
         let u64_at = |at: usize| bytes.get(at..)?.first_chunk().copied().map(u64::from_le_bytes);
         let header = match u64_at(0)? {
-            WITH_AGREEMENT => 20 + u32::from_le_bytes(*bytes.get(16..)?.first_chunk()?) as usize,
+            ON_DISK | WITH_AGREEMENT => 20 + u32::from_le_bytes(*bytes.get(16..)?.first_chunk()?) as usize,
             WITH_SESSIONS => 16,
             _ => return Some(16),
         };

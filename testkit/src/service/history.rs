@@ -98,9 +98,12 @@ impl History {
         self.violation.get_or_insert_with(|| what.to_string());
     }
 
-    /// Records that `replica` has stopped or cannot start, which is a violation unless the replica is outdated.
+    /// Records that `replica` has stopped or cannot start. That is a violation, unless its earlier program has received a database.
     pub(super) fn record_stop(&mut self, replica: Replica, cause: impl Display) {
-        if !(replica.runs_earlier_program && replica.node.is_some_and(|node| self.outdated.contains(&node))) {
+        if replica.runs_earlier_program && cause.to_string().contains(node::low_level::NEEDS_DISK_STATE) {
+            self.outdated.extend(replica.node);
+            self.count("databases sent to a program in memory");
+        } else {
             self.violate(cause);
         }
     }

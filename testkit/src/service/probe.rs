@@ -19,9 +19,6 @@ use super::history::{Applied, History, Replica, Source};
 use crate::encodings::encode;
 use crate::shared::Shared;
 
-/// The first bytes of the snapshot that a state on disk sends.
-const ARCHIVE_MAGIC: &[u8] = b"quorate files 1\n";
-
 /// A command with its source, by which the checks tell equal commands apart.
 pub(super) struct Tagged<C> {
     pub(super) source: Source,
@@ -194,16 +191,8 @@ impl<S: StateMachine> StateMachine for Probe<S> {
     }
 
     fn restore_at(&mut self, version: u32, from: &mut dyn Read) -> Result<(), Failure> {
-        let mut magic = Vec::new();
-        from.take(ARCHIVE_MAGIC.len() as u64).read_to_end(&mut magic)?;
-        if magic == ARCHIVE_MAGIC && self.recorder.replica.runs_earlier_program {
-            let mut history = self.recorder.history.lock();
-            history.outdated.extend(self.recorder.replica.node);
-            history.count("databases sent to a program in memory");
-            return Err(Failure("a program in memory cannot read a database".to_owned()));
-        }
         self.recorder.history.lock().count("snapshots restored");
-        self.machine.restore_at(version, &mut Read::chain(magic.as_slice(), from))
+        self.machine.restore_at(version, from)
     }
 
     fn proofread(version: u32, from: &mut dyn Read) -> Result<(), Failure> {

@@ -101,7 +101,10 @@ pub(crate) async fn service_in_memory_moves_to_disk_by_import<E: Engine>() {
     node.shutdown().await;
     let node = site.start::<E>(1).await;
     assert_eq!(add_once(&node, session, 8, 8).await, 9);
+    node.take_snapshot().await.unwrap();
     node.shutdown().await;
+    let refused = site.start_with::<E, Jobs>(1, Jobs::default()).await.unwrap_err().to_string();
+    assert!(refused.contains("the snapshot holds a database"), "{refused}");
     assert_continues::<E>(&site).await;
 }
 

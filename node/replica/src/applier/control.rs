@@ -108,7 +108,8 @@ impl<S: StateMachine> Applier<S> {
         command: Bytes,
         execute: &mut Option<Execute<'_, S>>,
     ) -> Result<bool, Failure> {
-        let is_stale = seen < self.control.last_fired && !mutated("node/timer-fires-again");
+        let mut is_stale = seen < self.control.last_fired;
+        is_stale &= !mutated("node/timer-fires-again");
         if is_stale || at.time < due || !self.version.has_cluster_ids() {
             return Ok(false);
         }

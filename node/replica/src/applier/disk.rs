@@ -93,8 +93,10 @@ impl<S: StateMachine> Applier<S> {
 
     /// Makes a state on disk durable up to the applied index.
     pub fn flush(&self) -> Result<(), Failure> {
-        let database = self.database().filter(|_| !mutated("node/checkpoint-without-flush"));
-        database.map_or(Ok(()), |database| catch_panic(|| database.flush(self.applied)))
+        if mutated("node/checkpoint-without-flush") {
+            return Ok(());
+        }
+        self.database().map_or(Ok(()), |database| catch_panic(|| database.flush(self.applied)))
     }
 
     /// Applies the next entries, and returns the responses for each entry. A state on disk commits them in 1 transaction, and in a further
@@ -151,7 +153,8 @@ impl<S: StateMachine> Applier<S> {
         let (mut records, changes) = (Records::new(), self.sessions.take_journal());
         let Some(disk) = self.disk.as_deref_mut() else { return Ok(records) };
         let skipped = self.skipped.within(first..=self.applied);
-        let has_changes = !changes.is_empty() || !skipped.is_empty();
+        let mut has_changes = !changes.is_empty() || !skipped.is_empty();
+        has_changes &= !mutated("node/sessions-not-journaled");
         if disk.base_bytes.is_none_or(|base| disk.journal_bytes + changes.len() > base.max(JOURNAL_BYTES_MIN))
         {
             let mut base = Vec::new();
@@ -162,7 +165,7 @@ impl<S: StateMachine> Applier<S> {
             records.extend(
                 (0..std::mem::take(&mut disk.journal_records)).map(|at| (JOURNAL_KEY + at, Vec::new())),
             );
-        } else if has_changes && !mutated("node/sessions-not-journaled") {
+        } else if has_changes {
             let mut record = Vec::new();
             put_bytes(&changes, &mut record);
             skipped.encode(&mut record);

@@ -104,7 +104,8 @@ impl<S: StateMachine> Applier<S> {
         let mut extension = Vec::new();
         self.control.encode(&mut extension);
         self.skipped.encode(&mut extension);
-        SnapshotHeader { origin, extension: extension.into(), ..SnapshotHeader::new(self.time, version) }
+        let (extension, is_on_disk) = (extension.into(), self.disk.is_some());
+        SnapshotHeader { origin, extension, is_on_disk, ..SnapshotHeader::new(self.time, version) }
     }
 
     /// Stores the cluster ID in a persistent state machine, unless it is stored already.

@@ -20,7 +20,8 @@ pub fn initial_version(machine: &impl StateMachine) -> ClusterVersion {
 /// The error of `out` or of the state machine, or the reason why the snapshot fails verification.
 pub fn write_initial_snapshot<S: StateMachine>(machine: &S, out: &mut dyn Write) -> io::Result<()> {
     let version = initial_version(machine);
-    SnapshotHeader::new(LogTime::ZERO, version).write_to(out)?;
+    let is_on_disk = machine.database().is_some();
+    SnapshotHeader { is_on_disk, ..SnapshotHeader::new(LogTime::ZERO, version) }.write_to(out)?;
     Sessions::new(&Limits::CURRENT).snapshot().write_to(LogTime::ZERO, out)?;
     Verifier::of::<S>(version.machine).write(machine.snapshot_at(version.machine), out)
 }

@@ -362,7 +362,9 @@ impl<S: StateMachine> Applier<S> {
         } else {
             self.sessions.receive(session, sequence, acknowledged, at.time)
         };
-        if lookup != Lookup::New && !mutated("node/duplicates-not-recorded") {
+        let mut is_skipped = lookup != Lookup::New;
+        is_skipped &= !mutated("node/duplicates-not-recorded");
+        if is_skipped {
             self.skipped.push(at.index, at.offset..at.offset + 1);
         }
         Ok(match lookup {
@@ -447,6 +449,9 @@ impl<S: StateMachine> Applier<S> {
         if self.disk.is_some() {
             return self.restore_database(mark, &header, sessions, from);
         }
+        if header.is_on_disk {
+            return Err(Failure(NEEDS_DISK_STATE.to_owned()));
+        }
         if !self.is_persisted(mark.index) {
             let machine = &mut self.machine;
             catch_panic(|| machine.restore_at(header.version.machine, from))?;
@@ -493,6 +498,9 @@ impl<S: StateMachine> Applier<S> {
     }
 }
 
+/// The failure of a state machine in memory that receives the snapshot of a state on disk.
+pub const NEEDS_DISK_STATE: &str =
+    "the snapshot holds a database; start this member with the program that implements `DiskStateMachine`";
 const NO_SESSIONS: &str = "this state machine persists its own state, which cannot include the cached responses of sessions; implement `DiskStateMachine`";
 const ACKNOWLEDGED: &str =
     "the client has acknowledged this command already, and no longer waits for its response";

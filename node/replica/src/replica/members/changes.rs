@@ -207,7 +207,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Passes the applied index of a learner to the leader's engine.
     pub(crate) fn learner_applied(&mut self, learner: NodeId, applied: Index) {
-        if self.cx.leads() && !mutated("node/promoted-before-applied") {
+        if mutated("node/promoted-before-applied") {
+            return;
+        }
+        if self.cx.leads() {
             self.engine.record_applied(learner, applied);
         }
     }
