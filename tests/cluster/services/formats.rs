@@ -71,6 +71,6 @@ fn data_of_every_format_opens() {
             std::env::var_os("QUORATE_WRITE_DATA").map_or(temporary.path().to_owned(), PathBuf::from);
         write(&current).await;
         check(&current).await;
-        check(&tests::root().join("tests/cluster/services/data/3aaf783")).await;
+        check(&tests::root().join("tests/cluster/services/data/2098d7d")).await;
     });
 }
