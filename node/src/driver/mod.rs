@@ -226,7 +226,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         self.stop_if_quiet(*now);
         self.deadlines.expire(*now, self.replica.config().request_deadline);
         if let Some(snapshot_io) = &mut self.snapshot_io {
-            snapshot_io.close(*now, |to| self.replica.is_sending_snapshot(to));
+            snapshot_io.close(*now, self.replica.applied_index(), |to| self.replica.is_sending_snapshot(to));
         }
         has_work || has_changed_activity
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use consensus_api::{NodeId, Time};
+use consensus_api::{Index, NodeId, Time};
 use futures::channel::mpsc::UnboundedSender;
 use tokio::task::JoinHandle;
 
@@ -19,8 +19,8 @@ pub(crate) struct SnapshotIoHandle {
     requests: UnboundedSender<ChunkRequest>,
     task: JoinHandle<()>,
     sending: BTreeSet<NodeId>,
-    /// The senders of incoming snapshots, with the time of their last chunk.
-    receiving: BTreeMap<NodeId, Time>,
+    /// The senders of incoming snapshots, with the time of their last chunk and the snapshot's index.
+    receiving: BTreeMap<NodeId, (Time, Index)>,
 }
 
 impl SnapshotIoHandle {
@@ -37,15 +37,17 @@ impl SnapshotIoHandle {
     pub(crate) fn send(&mut self, now: Time, request: ChunkRequest) {
         match &request {
             ChunkRequest::Read(read) => drop(self.sending.insert(read.to)),
-            ChunkRequest::Write(write) => drop(self.receiving.insert(write.from, now)),
+            ChunkRequest::Write(write) => {
+                drop(self.receiving.insert(write.from, (now, write.chunk.mark.index)))
+            }
             ChunkRequest::CloseOutgoing(_) | ChunkRequest::CloseIncoming(_) => {}
         }
         // The task outlives this handle unless it panics, and it reports a panic.
         let _ = self.requests.unbounded_send(request);
     }
 
-    /// Closes the snapshots whose transfers have ended, or whose senders have timed out.
-    pub(crate) fn close(&mut self, now: Time, is_sending: impl Fn(NodeId) -> bool) {
+    /// Closes the snapshots whose transfers have ended, whose senders have timed out, or whose entries this node has `applied`.
+    pub(crate) fn close(&mut self, now: Time, applied: Index, is_sending: impl Fn(NodeId) -> bool) {
         if self.sending.is_empty() && self.receiving.is_empty() {
             return;
         }
@@ -57,8 +59,8 @@ impl SnapshotIoHandle {
             }
             is_active
         });
-        receiving.retain(|from, last| {
-            let is_active = now < *last + IDLE_TIMEOUT;
+        receiving.retain(|from, (last, index)| {
+            let is_active = now < *last + IDLE_TIMEOUT && *index > applied;
             if !is_active {
                 let _ = requests.unbounded_send(ChunkRequest::CloseIncoming(*from));
             }
@@ -69,9 +71,9 @@ impl SnapshotIoHandle {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::Index;
+    use consensus_api::{Generation, Membership, SnapshotMark, StoreId};
     use futures::channel::mpsc::unbounded;
-    use replica::ChunkRead;
+    use replica::{Chunk, ChunkRead, ChunkWrite};
 
     use super::*;
 
@@ -84,11 +86,27 @@ mod tests {
             handle.send(Time(0), ChunkRequest::Read(ChunkRead { to, index: Some(Index(9)), offset: 0 }));
             receiver.try_recv().expect("the read request was sent");
         }
-        handle.close(Time(1), |_| true);
+        handle.close(Time(1), Index::ZERO, |_| true);
         assert!(receiver.try_recv().is_err());
-        handle.close(Time(2), |to| to != NodeId(3));
+        handle.close(Time(2), Index::ZERO, |to| to != NodeId(3));
         assert!(matches!(receiver.try_recv(), Ok(ChunkRequest::CloseOutgoing(NodeId(3)))));
-        handle.close(Time(3), |to| to != NodeId(3));
+        handle.close(Time(3), Index::ZERO, |to| to != NodeId(3));
         assert!(receiver.try_recv().is_err(), "a snapshot is closed only once");
+    }
+
+    #[test]
+    fn incoming_snapshot_of_applied_entries_is_closed() {
+        let (sender, mut receiver) = unbounded();
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let mut handle = SnapshotIoHandle::new(sender, runtime.spawn(async {}));
+        let mark =
+            SnapshotMark { index: Index(9), generation: Generation::ZERO, membership: Membership::default() };
+        let chunk = Chunk { mark, total: 2, offset: 0, bytes: vec![0].into() };
+        handle.send(Time(0), ChunkRequest::Write(ChunkWrite { from: NodeId(2), store: StoreId(2), chunk }));
+        receiver.try_recv().expect("the write request was sent");
+        handle.close(Time(1), Index(8), |_| false);
+        assert!(receiver.try_recv().is_err());
+        handle.close(Time(1), Index(9), |_| false);
+        assert!(matches!(receiver.try_recv(), Ok(ChunkRequest::CloseIncoming(NodeId(2)))));
     }
 }
