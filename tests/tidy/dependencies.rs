@@ -59,7 +59,7 @@ const ALLOWED: [(&str, &[&str], &[&str]); 17] = [
 ];
 
 /// Programs, tests and benchmarks. No crate builds on them, so they may depend on any workspace crate.
-const LEAVES: [&str; 12] = [
+const LEAVES: [&str; 13] = [
     "quorate-tests",
     "tidy",
     "xtask",
@@ -72,6 +72,7 @@ const LEAVES: [&str; 12] = [
     "own-port",
     "disk-state",
     "bank",
+    "replicated-sqlite",
 ];
 
 /// The pure crates, and the third-party crates for I/O and randomness that they must not use. `clippy.toml` has the

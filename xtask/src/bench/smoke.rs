@@ -8,7 +8,7 @@ use crate::project::Project;
 use crate::suites::TestBuild;
 
 /// The benchmarks of the workspace, with their options.
-const OURS: [(&str, &str); 12] = [
+const OURS: [(&str, &str); 13] = [
     ("cluster", "--seconds 0.05 --rounds 1 --entries 20000 --plots {plots}"),
     ("costs", "--seconds 0.05"),
     ("troubled", "--seconds 1 --rounds 1"),
@@ -21,6 +21,7 @@ const OURS: [(&str, &str); 12] = [
     ("beside_etcd", "--short"),
     ("commit", "--short"),
     ("processes", "--machines 5 --rounds 1"),
+    ("sqlite", "--mebibytes 2 --seconds 0.5"),
 ];
 
 /// Runs the benchmarks of the workspace.

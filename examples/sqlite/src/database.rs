@@ -1,0 +1,136 @@
+//! [`Sqlite`]: the database file, with 1 connection that writes and a pool of connections that read.
+//!
+//! Only SQLite opens the file. If other code in this process closed a descriptor of the file, the process would lose its POSIX locks on it.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard};
+
+use quorate::disk::DiskError;
+use rusqlite::backup::{Backup, StepResult};
+use rusqlite::hooks::Wal;
+use rusqlite::{Connection, ErrorCode, OpenFlags};
+
+use crate::batch::Batch;
+use crate::guard::{Guarded, StatementError};
+use crate::{Outcome, SqlError, Statement, commands};
+
+/// Maximum number of idle connections in the pool.
+const READERS_IDLE_MAX: usize = 16;
+/// Number of pages in SQLite's write-ahead log at which a commit runs a checkpoint.
+const CHECKPOINT_PAGES: i32 = 16_384;
+
+/// With `synchronous = NORMAL`, a commit needs no sync, and a power failure leaves a prefix of the commits. `OFF` could corrupt the file.
+const WRITER_SETTINGS: &str = "
+    PRAGMA synchronous = NORMAL;
+    PRAGMA fullfsync = ON;
+    PRAGMA foreign_keys = ON;
+    PRAGMA temp_store = MEMORY;
+    PRAGMA cache_size = -65536;
+    PRAGMA journal_size_limit = 134217728;";
+
+const POISONED: &str = "a thread panicked while it used the database; restart the member";
+
+/// An SQLite database in a directory.
+pub struct Sqlite {
+    path: PathBuf,
+    steps_max: i32,
+    // The readers are dropped first, because only the writer can remove the write-ahead log when the last connection closes.
+    readers: Mutex<Vec<Guarded>>,
+    writer: Mutex<Guarded>,
+}
+
+impl Sqlite {
+    /// The name of the database file in its directory.
+    pub const FILE: &str = "db.sqlite";
+
+    /// Opens or creates the database in `directory`. A statement may take 100 million steps of SQLite's virtual machine.
+    pub fn open(directory: &Path) -> Result<Self, DiskError> {
+        Self::open_with_steps_max(directory, 100_000_000)
+    }
+
+    /// Opens the database with another limit for the steps of a statement. All members need the same limit, for the life of the cluster.
+    pub fn open_with_steps_max(directory: &Path, steps_max: i32) -> Result<Self, DiskError> {
+        let path = directory.join(Self::FILE);
+        if !path.try_exists()? && directory.read_dir()?.next().is_some() {
+            return Err(format!(
+                "the directory has files, but no {0}; rename the database to {0}",
+                Self::FILE
+            )
+            .into());
+        }
+        let mut connection = Connection::open(&path)?;
+        let mode: String = connection.query_row("PRAGMA journal_mode = WAL", [], |row| row.get(0))?;
+        if mode != "wal" {
+            return Err(
+                format!("{} cannot use a write-ahead log; choose a local disk", path.display()).into()
+            );
+        }
+        connection.execute_batch(WRITER_SETTINGS)?;
+        connection.execute_batch(commands::TABLES)?;
+        connection.wal_hook(Some(checkpoint_if_due))?;
+        let writer = Mutex::new(Guarded::writer(connection, steps_max)?);
+        Ok(Self { path, steps_max, readers: Mutex::default(), writer })
+    }
+
+    /// Runs `statements` on 1 consistent view, beside the writer and other readers. They cannot write.
+    pub fn select(&self, statements: &[Statement]) -> Outcome {
+        let outcome = self.read(|reader| {
+            reader.execute_batch("BEGIN")?;
+            let outcome = match reader.run(statements) {
+                Ok(rows) => Ok(rows),
+                Err(StatementError::Rejected(error)) => Err(error),
+                Err(StatementError::Local(error)) => return Err(error),
+            };
+            reader.rollback_if_open().map(|()| outcome)
+        });
+        outcome
+            .unwrap_or_else(|error| Err(SqlError::new(format!("the query failed on this member: {error}"))))
+    }
+
+    /// Calls `read` with a connection of the pool. The connection is closed after an error.
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&Guarded) -> rusqlite::Result<T>) -> Result<T, DiskError> {
+        let idle = self.readers.lock().map_err(|_| POISONED)?.pop();
+        let reader = idle.map_or_else(|| self.open_reader(), Ok)?;
+        let result = read(&reader)?;
+        let mut readers = self.readers.lock().map_err(|_| POISONED)?;
+        if readers.len() < READERS_IDLE_MAX {
+            readers.push(reader);
+        }
+        Ok(result)
+    }
+
+    pub(crate) fn open_reader(&self) -> rusqlite::Result<Guarded> {
+        let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+        Guarded::reader(Connection::open_with_flags(&self.path, flags)?, self.steps_max)
+    }
+
+    pub(crate) fn writer(&self) -> Result<MutexGuard<'_, Guarded>, DiskError> {
+        Ok(self.writer.lock().map_err(|_| POISONED)?)
+    }
+
+    pub(crate) fn begin(&self) -> Result<Batch<'_>, DiskError> {
+        Batch::begin(self.writer()?)
+    }
+}
+
+/// Replaces SQLite's automatic checkpoint, which ignores a failed write or sync.
+fn checkpoint_if_due(wal: &mut Wal, pages: i32) -> rusqlite::Result<()> {
+    if pages < CHECKPOINT_PAGES {
+        return Ok(());
+    }
+    match wal.checkpoint() {
+        Err(error) if error.sqlite_error_code() == Some(ErrorCode::DatabaseBusy) => Ok(()),
+        result => result,
+    }
+}
+
+/// Copies the database, as the open transaction of `view` sees it, into `directory`.
+pub(crate) fn copy(view: &Connection, directory: &Path) -> Result<(), DiskError> {
+    let mut copy = Connection::open(directory.join(Sqlite::FILE))?;
+    copy.execute_batch("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF")?;
+    let result = Backup::new(view, &mut copy)?.step(-1)?;
+    if result != StepResult::Done {
+        return Err(format!("SQLite's backup ended with {result:?}").into());
+    }
+    Ok(copy.close().map_err(|(_, error)| error)?)
+}

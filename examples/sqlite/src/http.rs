@@ -1,0 +1,111 @@
+//! The HTTP interfaces of a member: it calls the webhook, and serves the change feed.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use axum::extract::{Path, State};
+use axum::http::header::{CONTENT_TYPE, HOST};
+use axum::http::{Request, StatusCode, Uri};
+use axum::{Json, Router, routing::get};
+use hyper_util::rt::TokioIo;
+use quorate::changes::{ChangeError, ChangePosition};
+use quorate::disk::{DiskError, OnDisk};
+use quorate::outbox::Delivery;
+use quorate::{Node, ReadLevel};
+use replicated_sqlite::{Command, Sqlite, Statement};
+use serde_json::{Value, json};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::json;
+
+/// Timeout of a call of the webhook, and longest wait for a change.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for which a page of the feed collects further changes after its first change.
+const PAGE_TIME_MAX: Duration = Duration::from_millis(20);
+/// Size of a page of the feed at which it takes no further change.
+const PAGE_BYTES_MAX: usize = 1 << 20;
+
+/// Parses the URL of a webhook.
+pub(crate) fn parse_url(text: &str) -> Result<Uri, &'static str> {
+    let url = text.parse().ok().filter(|url: &Uri| url.scheme_str() == Some("http"));
+    url.ok_or("write http://HOST:PORT/PATH")
+}
+
+/// Posts an event to `url`. Any status other than 2xx is an error, and the node retries the event.
+pub(crate) async fn post(url: &Uri, delivery: Delivery<String>) -> Result<(), DiskError> {
+    let authority = url.authority().ok_or("the URL has no host")?;
+    let request = Request::post(url.path_and_query().map_or("/", |path| path.as_str()))
+        .header(HOST, authority.as_str())
+        .header(CONTENT_TYPE, "text/plain; charset=utf-8")
+        .header("idempotency-key", delivery.idempotency_key)
+        .header("fencing-token", delivery.fencing_token)
+        .body(delivery.event)?;
+    let exchange = async {
+        let stream =
+            TcpStream::connect(format!("{}:{}", authority.host(), url.port_u16().unwrap_or(80))).await?;
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+        // The connection ends when the sender and the response are dropped.
+        let status = async move { sender.send_request(request).await.map(|response| response.status()) };
+        Ok::<_, DiskError>(tokio::join!(status, connection).0?)
+    };
+    let status = timeout(TIMEOUT, exchange).await??;
+    if status.is_success() { Ok(()) } else { Err(format!("{url} responds with {status}").into()) }
+}
+
+/// Returns the route of the change feed.
+pub(crate) fn feed(node: Node<OnDisk<Sqlite>>) -> Router {
+    Router::new().route("/changes/{from}", get(page)).with_state(node)
+}
+
+/// Responds with the committed transactions at `from` or later, and with the position of the next page.
+async fn page(
+    State(node): State<Node<OnDisk<Sqlite>>>,
+    Path(from): Path<String>,
+) -> Result<Json<Value>, (StatusCode, String)> {
+    let from: ChangePosition = from.parse().map_err(with_status(StatusCode::BAD_REQUEST))?;
+    let (mut changes, mut deadline) = (node.changes(from), Instant::now() + TIMEOUT);
+    let (mut page, mut bytes) = (Vec::new(), 0);
+    while bytes < PAGE_BYTES_MAX
+        && let Ok(change) = timeout_at(deadline, changes.next()).await
+    {
+        let change = change.map_err(|error| match error {
+            ChangeError::Compacted { .. } => with_status(StatusCode::GONE)(error),
+            _ => with_status(StatusCode::SERVICE_UNAVAILABLE)(error),
+        })?;
+        let statements = match change.command {
+            Command::Transaction(statements) => statements,
+            Command::Timer(_, sql) => vec![Statement::new(sql)],
+            Command::Delivered(_) | Command::Members(_) => continue,
+        };
+        let statements: Value = statements.iter().map(json::statement).collect();
+        bytes += statements.to_string().len();
+        page.push((change.position, statements));
+        deadline = deadline.min(Instant::now() + PAGE_TIME_MAX);
+    }
+    let level = ReadLevel::AtLeast(page.last().map_or_else(Default::default, |(position, _)| position.index));
+    let committed = node.read_at(level, |database| without_rejected(database, page)).await;
+    let committed = committed.map_err(with_status(StatusCode::SERVICE_UNAVAILABLE))??;
+    Ok(Json(json!({ "changes": committed, "next": changes.position().to_string() })))
+}
+
+fn without_rejected(
+    database: &Sqlite,
+    page: Vec<(ChangePosition, Value)>,
+) -> Result<Vec<Value>, (StatusCode, String)> {
+    let mut committed = Vec::new();
+    for (position, statements) in page {
+        match database.was_rejected(position).map_err(with_status(StatusCode::SERVICE_UNAVAILABLE))? {
+            Some(true) => {}
+            Some(false) => {
+                committed.push(json!({ "position": position.to_string(), "statements": statements }));
+            }
+            None => return Err((StatusCode::GONE, format!("{position} is too old; read the state again"))),
+        }
+    }
+    Ok(committed)
+}
+
+fn with_status<E: Display>(status: StatusCode) -> impl Fn(E) -> (StatusCode, String) {
+    move |error| (status, error.to_string())
+}

@@ -1,0 +1,184 @@
+//! The program: runs a member of a replicated SQLite database, or acts as its client. The README has the commands.
+
+mod http;
+mod json;
+
+use std::io::{IsTerminal, Write, stderr, stdout};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use axum::http::Uri;
+use clap::{Args, Parser, Subcommand, ValueEnum};
+use quorate::admin::AdminClient;
+use quorate::client::{ClientAccess, Permission, Remote, Secret};
+use quorate::config::{ClientConfig, ClientListenerConfig};
+use quorate::disk::{DiskError, OnDisk};
+use quorate::{Client, FileLog, MultiPaxos, Node, NodeConfig, Paxos, Raft, Tcp};
+use replicated_sqlite::{Command, Outcome, Sqlite, Statement, cluster_name};
+use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
+
+/// A replicated SQLite database
+#[derive(Parser)]
+#[command(version)]
+struct Options {
+    /// The file with the secret of members and clients
+    #[arg(long)]
+    secret: PathBuf,
+    /// For a client: the members' client addresses, as ID=HOST:PORT
+    #[arg(long, value_delimiter = ',', value_parser = parse_member, default_value = "1=127.0.0.1:6401,2=127.0.0.1:6402,3=127.0.0.1:6403")]
+    members: Vec<(u64, String)>,
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Subcommand)]
+enum Action {
+    /// Runs a member
+    Serve(Box<Member>),
+    /// Runs statements as 1 transaction, exactly once
+    Execute(Statements),
+    /// Runs statements that only read, on 1 linearizable view
+    Query(Statements),
+    /// Adds a member that runs with --join, and makes it a voter
+    Add {
+        /// The ID of the new member
+        id: u64,
+        /// The address at which the other members reach it
+        address: String,
+    },
+}
+
+#[derive(Args)]
+struct Statements {
+    /// SQL, or a JSON array with the SQL and its parameters: '["SELECT ? + ?", 1, 2]'
+    #[arg(required = true, value_parser = json::parse_statement)]
+    statements: Vec<Statement>,
+}
+
+#[derive(Args)]
+struct Member {
+    /// The ID of this member
+    id: u64,
+    /// The data directory
+    #[arg(long)]
+    data: PathBuf,
+    /// The address for clients
+    #[arg(long)]
+    listen: String,
+    /// The addresses at which the initial members and this member reach each other, as ID=HOST:PORT
+    #[arg(long, value_delimiter = ',', value_parser = parse_member, default_value = "1=127.0.0.1:7001,2=127.0.0.1:7002,3=127.0.0.1:7003")]
+    peers: Vec<(u64, String)>,
+    /// A directory with an existing, closed database in the file db.sqlite, which a new cluster begins with
+    #[arg(long, conflicts_with = "join")]
+    initial: Option<PathBuf>,
+    /// Wait to be added to a running cluster
+    #[arg(long)]
+    join: bool,
+    /// The consensus protocol, which must be the same on all members
+    #[arg(long, default_value = "raft")]
+    engine: Engine,
+    /// The URL that receives the rows of quorate_outbox; set it on all members
+    #[arg(long, value_parser = http::parse_url)]
+    webhook: Option<Uri>,
+    /// The address for the change feed, which has no authentication
+    #[arg(long)]
+    feed: Option<String>,
+    /// Bytes of log that are kept for the change feed and for absent members
+    #[arg(long, default_value_t = 256 << 20)]
+    keep_bytes: u64,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Engine {
+    Raft,
+    MultiPaxos,
+    Paxos,
+}
+
+fn parse_member(text: &str) -> Result<(u64, String), &'static str> {
+    let member = text.split_once('=').and_then(|(id, address)| Some((id.parse().ok()?, address.to_owned())));
+    member.ok_or("write ID=HOST:PORT")
+}
+
+async fn start(member: &Member, secret: Secret) -> Result<Node<OnDisk<Sqlite>>, DiskError> {
+    let state = match &member.initial {
+        Some(initial) => OnDisk::open_with_initial(member.data.join("state"), initial, Sqlite::open)?,
+        None => OnDisk::open(member.data.join("state"), Sqlite::open)?,
+    };
+    let config = NodeConfig::default().label(Sqlite::CLIENT_ADDRESS_LABEL, &member.listen);
+    let builder = Node::builder(cluster_name(), member.id, member.peers.iter().map(|peer| peer.0), state)
+        .config(config.keep_bytes(member.keep_bytes))
+        .storage(FileLog::open(member.data.join("log"))?)
+        .transport(Tcp::bind(member.id, &member.peers).await?.with_secret(secret));
+    let builder = if member.join { builder.join() } else { builder };
+    Ok(match member.engine {
+        Engine::Raft => builder.engine::<Raft>().start_async().await?,
+        Engine::MultiPaxos => builder.engine::<MultiPaxos>().start_async().await?,
+        Engine::Paxos => builder.engine::<Paxos>().start_async().await?,
+    })
+}
+
+async fn serve(member: Member, secret: Secret) -> Result<(), DiskError> {
+    let node = start(&member, secret.clone()).await?;
+    let access = ClientAccess::default().secret(Permission::Administer, secret);
+    let _clients =
+        ClientListenerConfig::default().open_with_access(&*member.listen, node.clone(), access).await?;
+    if let Some(url) = member.webhook {
+        let node = node.clone();
+        tokio::spawn(async move { node.deliver_outbox(|delivery| http::post(&url, delivery)).await });
+    }
+    if let Some(address) = member.feed {
+        let listener =
+            TcpListener::bind(&address).await.map_err(|error| format!("--feed {address}: {error}"))?;
+        tokio::spawn(axum::serve(listener, http::feed(node.clone())).into_future());
+    }
+    let mut terminate = signal(SignalKind::terminate())?;
+    let stop = async {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = tokio::signal::ctrl_c() => {}
+        }
+    };
+    Ok(node.run_until(stop).await?)
+}
+
+/// Prints a line of JSON for each statement.
+fn print(outcome: Outcome) -> Result<(), DiskError> {
+    Ok(outcome?.iter().try_for_each(|rows| writeln!(stdout(), "{}", json::rows(rows)))?)
+}
+
+async fn run(Options { secret, members, action }: Options) -> Result<(), DiskError> {
+    let secret = Secret::from_file(secret)?;
+    let client = || {
+        let members = Remote::members_with_secret(cluster_name(), members.clone(), secret.clone());
+        Client::<OnDisk<Sqlite>>::with_config(members, ClientConfig::default())
+    };
+    match action {
+        Action::Serve(member) => serve(*member, secret).await,
+        Action::Execute(Statements { statements }) => {
+            let client = client();
+            let outcome = client.execute(&Command::Transaction(statements)).await?;
+            // A session that stays open expires later.
+            drop(client.close().await);
+            print(outcome)
+        }
+        Action::Query(Statements { statements }) => print(client().query(&statements).await?),
+        Action::Add { id, address } => {
+            let admin =
+                AdminClient::remote(cluster_name(), members.into_iter().map(|member| member.1), Some(secret));
+            admin.add_learner(id, address).await?;
+            Ok(admin.promote(id).await?)
+        }
+    }
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> ExitCode {
+    tracing_subscriber::fmt().with_writer(stderr).with_ansi(stderr().is_terminal()).init();
+    if let Err(error) = run(Options::parse()).await {
+        eprintln!("error: {error}");
+        return ExitCode::FAILURE;
+    }
+    ExitCode::SUCCESS
+}

@@ -1,0 +1,331 @@
+//! Runs members as processes, and kills them with SIGKILL while exactly-once clients write.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::process::Command as Program;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use axum::http::{HeaderMap, StatusCode};
+use quorate::admin::AdminClient;
+use quorate::client::{Remote, Secret};
+use quorate::config::ClientConfig;
+use quorate::disk::OnDisk;
+use quorate::{Client, Status};
+use replicated_sqlite::{Command, Sqlite, Statement, Value, cluster_name};
+use serde_json::{Value as Json, json};
+use tempfile::TempDir;
+use tests::ports::free_ports;
+use tests::process::Process;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+
+use crate::{create_database, transaction, value};
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+const WRITERS: i64 = 4;
+
+const INITIAL: &str = "
+    CREATE TABLE accounts (id INTEGER PRIMARY KEY, balance INTEGER CHECK (balance >= 0));
+    INSERT INTO accounts VALUES (0, 1000000), (1, 0), (2, 0), (3, 0), (4, 0);
+    CREATE TABLE transfers (id INTEGER PRIMARY KEY, account, at DEFAULT (datetime('subsec')));
+    CREATE TABLE alarms (at);
+    CREATE TRIGGER notify AFTER INSERT ON transfers WHEN NEW.id % 5 = 0 BEGIN
+        INSERT INTO quorate_outbox (body) VALUES (NEW.id);
+    END;";
+
+/// The idempotency key and the body of each accepted call of the webhook.
+type Calls = Arc<Mutex<Vec<(String, String)>>>;
+
+struct Cluster {
+    members: BTreeMap<usize, Process>,
+    engine: &'static str,
+    /// The ports for members, for clients and for the feed, of 4 members each.
+    ports: [u16; 12],
+    webhook: String,
+    calls: Calls,
+    directory: TempDir,
+}
+
+/// Repeats `attempt` until it returns a value.
+async fn eventually<T>(subject: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        if let Some(value) = attempt().await {
+            return value;
+        }
+        assert!(Instant::now() < deadline, "timeout while waiting for {subject}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// Starts the receiver of the webhook, and returns its URL. The receiver fails its first call.
+async fn receive_webhook(calls: Calls) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (url, has_failed) =
+        (format!("http://{}/hook", listener.local_addr().unwrap()), Arc::new(AtomicBool::new(false)));
+    let receive = async move |headers: HeaderMap, body: String| {
+        if !has_failed.swap(true, Relaxed) {
+            return StatusCode::INTERNAL_SERVER_ERROR;
+        }
+        calls.lock().unwrap().push((headers["idempotency-key"].to_str().unwrap().to_owned(), body));
+        StatusCode::OK
+    };
+    tokio::spawn(
+        axum::serve(listener, axum::Router::new().route("/hook", axum::routing::post(receive))).into_future(),
+    );
+    url
+}
+
+impl Cluster {
+    async fn start(engine: &'static str) -> Self {
+        let (directory, calls) = (tempfile::tempdir().unwrap(), Calls::default());
+        fs::write(directory.path().join("secret"), "a secret that all members share").unwrap();
+        create_database(&directory.path().join("initial"), INITIAL);
+        let webhook = receive_webhook(calls.clone()).await;
+        let mut cluster =
+            Self { members: BTreeMap::new(), engine, ports: free_ports(), webhook, calls, directory };
+        (1..=3).for_each(|id| cluster.start_member(id));
+        cluster
+    }
+
+    fn address(&self, kind: usize, id: usize) -> String {
+        format!("127.0.0.1:{}", self.ports[4 * kind + id - 1])
+    }
+
+    fn list(&self, kind: usize, count: usize) -> String {
+        (1..=count).map(|id| format!("{id}={}", self.address(kind, id))).collect::<Vec<_>>().join(",")
+    }
+
+    fn program(&self) -> Program {
+        let mut program = Program::new(env!("CARGO_BIN_EXE_replicated-sqlite"));
+        program.current_dir(self.directory.path()).args([
+            "--secret",
+            "secret",
+            "--members",
+            &self.list(1, 3),
+        ]);
+        program
+    }
+
+    fn start_member(&mut self, id: usize) {
+        let mut program = self.program();
+        program.args(["serve", &id.to_string(), "--data", &id.to_string(), "--engine", self.engine]);
+        program.args(["--peers", &self.list(0, id.max(3)), "--listen", &self.address(1, id)]);
+        program.args(["--feed", &self.address(2, id), "--webhook", &self.webhook]);
+        program.args(if id == 4 { &["--join"][..] } else { &["--initial", "initial"] });
+        self.members.insert(id, Process::start(&mut program));
+    }
+
+    /// Runs the program as a client, and returns its output.
+    async fn run(&self, arguments: &[&str]) -> String {
+        let output = tokio::process::Command::from(self.program()).args(arguments).output().await.unwrap();
+        assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    fn secret(&self) -> Secret {
+        Secret::from_file(self.directory.path().join("secret")).unwrap()
+    }
+
+    fn client(&self, ids: impl IntoIterator<Item = usize>) -> Client<OnDisk<Sqlite>> {
+        let members: Vec<_> = ids.into_iter().map(|id| (id as u64, self.address(1, id))).collect();
+        let members = Remote::members_with_secret(cluster_name(), members, self.secret());
+        Client::with_config(members, ClientConfig::default().request_timeout(TIMEOUT))
+    }
+
+    async fn status(&self, cluster: String, id: usize) -> Option<Status> {
+        let admin = AdminClient::remote(cluster, [self.address(1, id)], Some(self.secret()));
+        admin.statuses().await.remove(0).1.ok()
+    }
+
+    /// Returns the leader. On leaderless Paxos, returns the member that delivers the outbox.
+    async fn leader(&self) -> usize {
+        let leader = async || match self.engine {
+            "paxos" => Some(1),
+            _ => Some(self.status(cluster_name(), 1).await?.leader?.0 as usize),
+        };
+        eventually("a leader", leader).await
+    }
+
+    /// Returns the status code and the body of a page of the feed.
+    async fn page(&self, id: usize, from: &str) -> (u16, String) {
+        let mut socket =
+            eventually("the feed", async || TcpStream::connect(self.address(2, id)).await.ok()).await;
+        let request = format!("GET /changes/{from} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
+        socket.write_all(request.as_bytes()).await.unwrap();
+        let mut response = String::new();
+        socket.read_to_string(&mut response).await.unwrap();
+        (response[9..12].parse().unwrap(), response.split_once("\r\n\r\n").unwrap().1.to_owned())
+    }
+
+    /// Reads the feed from `from` up to the statement `last`, with each page from another member. Returns the account of each transfer.
+    async fn transfers_in_feed(&self, mut from: String, last: &str) -> Vec<Value> {
+        let (mut accounts, deadline) = (Vec::new(), Instant::now() + TIMEOUT);
+        for id in (1..=3).cycle().take_while(|_| Instant::now() < deadline) {
+            let (code, body) = self.page(id, &from).await;
+            assert_eq!(code, 200, "{body}");
+            let page: Json = serde_json::from_str(&body).unwrap();
+            page["next"].as_str().unwrap().clone_into(&mut from);
+            for (number, change) in page["changes"].as_array().unwrap().iter().enumerate() {
+                if number == 40 {
+                    change["position"].as_str().unwrap().clone_into(&mut from);
+                    break;
+                } else if change["statements"] == json!([[last]]) {
+                    return accounts;
+                }
+                accounts.extend(change["statements"][0][1].as_i64().map(Value::from));
+            }
+        }
+        panic!("the feed lacks {last}");
+    }
+}
+
+/// Clients that transfer 1 unit at a time from account 0 to an account of their own.
+struct Writers {
+    tasks: JoinSet<()>,
+    acknowledged: Arc<AtomicI64>,
+    is_stopped: Arc<AtomicBool>,
+}
+
+impl Writers {
+    fn start(cluster: &Cluster) -> Self {
+        let mut writers =
+            Self { tasks: JoinSet::new(), acknowledged: Arc::default(), is_stopped: Arc::default() };
+        for account in 1..=WRITERS {
+            let (client, acknowledged, is_stopped) =
+                (cluster.client(1..=3), writers.acknowledged.clone(), writers.is_stopped.clone());
+            let transfer = move |amount: i64| {
+                Command::Transaction(vec![
+                    Statement::new("INSERT INTO transfers (account) VALUES (?)").bind(account),
+                    Statement::new("UPDATE OR ROLLBACK accounts SET balance = balance - ? WHERE id = 0")
+                        .bind(amount),
+                    Statement::new(
+                        "UPDATE accounts SET balance = balance + 1 WHERE id = ? RETURNING balance",
+                    )
+                    .bind(account),
+                ])
+            };
+            writers.tasks.spawn(async move {
+                for balance in (1..).take_while(|_| !is_stopped.load(Relaxed)) {
+                    assert_eq!(value(client.execute(&transfer(1)).await.unwrap()), balance.into());
+                    acknowledged.fetch_add(1, Relaxed);
+                    if balance % 10 == 0 {
+                        client.execute(&transfer(2_000_000)).await.unwrap().unwrap_err();
+                        let sum =
+                            client.query(&vec![Statement::new("SELECT sum(balance) FROM accounts")]).await;
+                        assert_eq!(value(sum.unwrap()), 1_000_000.into());
+                        tokio::time::sleep(Duration::from_millis(account.cast_unsigned() * 50)).await;
+                    }
+                }
+            });
+        }
+        writers
+    }
+
+    async fn wait_for_progress(&mut self) {
+        let target = self.acknowledged.load(Relaxed) + 50;
+        eventually("transfers", async || {
+            assert!(self.tasks.try_join_next().is_none(), "a writer has failed");
+            (self.acknowledged.load(Relaxed) >= target).then_some(())
+        })
+        .await;
+    }
+
+    /// Returns the number of acknowledged transfers.
+    async fn stop(self) -> i64 {
+        self.is_stopped.store(true, Relaxed);
+        self.tasks.join_all().await;
+        self.acknowledged.load(Relaxed)
+    }
+}
+
+async fn members_survive_kills(engine: &'static str) {
+    let mut cluster = Cluster::start(engine).await;
+    let client = cluster.client(1..=3);
+    let select = async |sql: &str| client.query(&vec![Statement::new(sql)]).await.unwrap();
+    let timer = r#"["INSERT INTO quorate_timers VALUES (1, (unixepoch() + 2) * 1000, ?) RETURNING id",
+                    "INSERT INTO alarms VALUES (datetime('subsec'))"]"#;
+    client.execute(&transaction(&["SELECT 1"])).await.unwrap().unwrap();
+    let Value::Text(feed_start) = value(select("SELECT next FROM quorate_feed").await) else { panic!() };
+    let output: Json = serde_json::from_str(&cluster.run(&["execute", timer]).await).unwrap();
+    assert_eq!(output, json!({ "columns": ["id"], "rows": [[1]], "changed": 1 }));
+
+    let mut writers = Writers::start(&cluster);
+    for distance_from_leader in [0, 1] {
+        writers.wait_for_progress().await;
+        let killed = (cluster.leader().await - 1 + distance_from_leader) % 3 + 1;
+        cluster.members.remove(&killed);
+        writers.wait_for_progress().await;
+        cluster.start_member(killed);
+    }
+    // Leaderless Paxos has a fixed membership. Only a snapshot can give the new member the initial rows.
+    if engine != "paxos" {
+        cluster.start_member(4);
+        cluster.run(&["add", "4", &cluster.address(0, 4)]).await;
+        assert_eq!(cluster.page(4, &feed_start).await.0, 410);
+    }
+    writers.wait_for_progress().await;
+    let transfers = writers.stop().await;
+
+    let members: Vec<_> =
+        cluster.members.keys().map(|id| format!("{id} 1 {}", cluster.address(1, *id))).collect();
+    let listed = "SELECT group_concat(concat_ws(' ', id, is_voter, client_address)) FROM quorate_members";
+    eventually("labels", async || (value(select(listed).await) == (*members.join(",")).into()).then_some(()))
+        .await;
+    let pending = "SELECT (SELECT count(*) FROM quorate_timers) + (SELECT count(*) FROM quorate_outbox)";
+    eventually("timer and outbox", async || (value(select(pending).await) == 0.into()).then_some(())).await;
+    assert_eq!(value(select("SELECT count(*) FROM alarms").await), 1.into());
+    assert_eq!(value(select("SELECT count(*) FROM transfers").await), transfers.into());
+    assert_eq!(
+        value(select("SELECT balance FROM accounts WHERE id = 0").await),
+        (1_000_000 - transfers).into()
+    );
+    assert_events_arrived_in_order(&cluster.calls, transfers);
+
+    cluster.run(&["execute", "SELECT 'end'"]).await;
+    let accounts = select("SELECT account FROM transfers ORDER BY id").await.unwrap().remove(0).rows.concat();
+    assert_eq!(cluster.transfers_in_feed(feed_start, "SELECT 'end'").await, accounts);
+    assert_replicas_are_equal(&cluster).await;
+    assert!(cluster.status("sqlite-3.0.0".to_owned(), 1).await.is_none(), "another version is refused");
+    assert!(cluster.members.pop_first().unwrap().1.end_by("-TERM"));
+}
+
+/// An event may arrive again, with the same key.
+fn assert_events_arrived_in_order(calls: &Calls, transfers: i64) {
+    let (mut by_key, mut bodies) = (BTreeMap::new(), Vec::new());
+    for (key, body) in calls.lock().unwrap().iter() {
+        match by_key.insert(key.clone(), body.clone()) {
+            Some(earlier) => assert_eq!(earlier, *body),
+            None => bodies.push(body.parse::<i64>().unwrap()),
+        }
+    }
+    assert_eq!(bodies, (5..=transfers).step_by(5).collect::<Vec<_>>());
+}
+
+async fn assert_replicas_are_equal(cluster: &Cluster) {
+    let tables =
+        ["accounts", "transfers", "alarms", "quorate_members", "quorate_rejected", "sqlite_sequence"];
+    let query = tables.map(|table| Statement::new(format!("SELECT * FROM {table}"))).to_vec();
+    let expected = cluster.client([1]).query(&query).await.unwrap().unwrap();
+    for id in cluster.members.keys() {
+        assert_eq!(cluster.client([*id]).query(&query).await.unwrap().unwrap(), expected, "member {id}");
+    }
+}
+
+#[tokio::test]
+async fn raft_cluster_under_kills_applies_each_transaction_once() {
+    members_survive_kills("raft").await;
+}
+
+#[tokio::test]
+async fn multi_paxos_cluster_under_kills_applies_each_transaction_once() {
+    members_survive_kills("multi-paxos").await;
+}
+
+#[tokio::test]
+async fn paxos_cluster_under_kills_applies_each_transaction_once() {
+    members_survive_kills("paxos").await;
+}
