@@ -7,7 +7,9 @@ use std::ops::{Bound, RangeBounds};
 use bytes::Bytes;
 
 /// A command with a reference-counted payload.
+// hiqlite enables the feature `serde` of openraft.
 #[derive(Clone)]
+#[cfg_attr(feature = "hiqlite", derive(serde::Serialize, serde::Deserialize))]
 pub struct Command(pub Bytes);
 
 impl Debug for Command {
