@@ -93,6 +93,7 @@ async fn connect(addresses: &[String]) -> Result<Client, Failure> {
 
 async fn measure(options: Options) -> Result<(), Failure> {
     // hiqlite's remote client panics without a provider, even if it uses no TLS.
+    #[allow(deprecated, reason = "hiqlite needs a provider, and this benchmark uses no TLS")]
     rustls::crypto::ring::default_provider().install_default().map_err(|_| "rustls has a provider")?;
     let directory = tempfile::tempdir_in(&options.directory)?;
     let data = |id: u64| directory.path().join(id.to_string());

@@ -4,6 +4,7 @@
 
 mod determinism;
 mod processes;
+mod simulation;
 mod storage;
 
 use std::path::Path;
