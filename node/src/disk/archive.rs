@@ -15,6 +15,7 @@ use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Component, Path, PathBuf};
+use std::thread::{self, JoinHandle};
 
 use bytes::{Buf, BufMut, Bytes};
 use consensus_api::{SNAPSHOT_CHUNK_BYTES_MAX, Snapshot};
@@ -149,6 +150,8 @@ fn list(directory: &Path, parent: &str, items: &mut Vec<Item>) -> io::Result<()>
 pub(super) struct Unpacker {
     /// The file that is being written, with the length and the checksum of its content so far.
     file: Option<(File, u64, u32)>,
+    /// The sync of that file that runs beside the next writes.
+    sync: Option<JoinHandle<io::Result<()>>>,
     /// The length of the manifest and the manifest. `None` once they are complete.
     manifest: Option<Vec<u8>>,
     /// The items that are not complete.
@@ -161,7 +164,14 @@ impl Unpacker {
     pub(super) fn new(root: &Path) -> io::Result<Self> {
         let directory = OwnedDirectory::temporary(root)?;
         let directories = vec![directory.path().to_owned()];
-        Ok(Self { file: None, manifest: Some(Vec::new()), items: VecDeque::new(), directories, directory })
+        Ok(Self {
+            file: None,
+            sync: None,
+            manifest: Some(Vec::new()),
+            items: VecDeque::new(),
+            directories,
+            directory,
+        })
     }
 
     /// Returns the directory, once all files are complete and durable.
@@ -201,8 +211,16 @@ impl Unpacker {
         let before = std::mem::replace(written, *written + bytes.len() as u64);
         *checksum = crc32c::crc32c_append(*checksum, bytes);
         let is_sync_due = *written / SYNC_BYTES > before / SYNC_BYTES;
-        let result = file.write_all(bytes).and_then(|()| if is_sync_due { file.sync_data() } else { Ok(()) });
-        result.map(|()| bytes.len()).map_err(io_error("write to", self.directory.path()))
+        let mut write = || {
+            file.write_all(bytes)?;
+            if is_sync_due {
+                wait_for_sync(self.sync.take())?;
+                let file = file.try_clone()?;
+                self.sync = Some(thread::Builder::new().spawn(move || file.sync_data())?);
+            }
+            Ok(bytes.len())
+        };
+        write().map_err(io_error("write to", self.directory.path()))
     }
 
     /// Closes the current file if it is complete, and creates the next items up to a file that needs content.
@@ -225,7 +243,9 @@ impl Unpacker {
                 Some((_, _, checksum)) if checksum != item.checksum => {
                     return Err(invalid(&format!("the checksum of {:?} is wrong", item.path)));
                 }
-                Some((file, ..)) => file.sync_all().map_err(io_error("sync", &path))?,
+                Some((file, ..)) => wait_for_sync(self.sync.take())
+                    .and_then(|()| file.sync_all())
+                    .map_err(io_error("sync", &path))?,
             }
             self.items.pop_front();
         }
@@ -245,6 +265,11 @@ impl Write for Unpacker {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
+}
+
+/// Returns the result of a sync in the background. The kernel reports a failed write to only 1 sync, so no result may be dropped.
+fn wait_for_sync(sync: Option<JoinHandle<io::Result<()>>>) -> io::Result<()> {
+    sync.map_or(Ok(()), |sync| sync.join().unwrap_or_else(|_| Err(io::Error::other("the sync panicked"))))
 }
 
 /// Decodes an item. Returns `None` if it is cut short, or if its path leaves the directory.

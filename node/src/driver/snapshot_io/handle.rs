@@ -38,7 +38,7 @@ impl SnapshotIoHandle {
         match &request {
             ChunkRequest::Read(read) => drop(self.sending.insert(read.to)),
             ChunkRequest::Write(write) => {
-                drop(self.receiving.insert(write.from, (now, write.chunk.mark.index)))
+                self.receiving.insert(write.from, (now, write.chunk.mark.index));
             }
             ChunkRequest::CloseOutgoing(_) | ChunkRequest::CloseIncoming(_) => {}
         }
