@@ -77,6 +77,16 @@ impl Cluster {
         AdminClient::remote(cluster_name(), [self.client_address(id)], Some(self.secret.clone()))
     }
 
+    /// Returns the bytes written to the device of the data, or `None` if the file system has no single device. The counters of a process
+    /// are not used, because they count a whole folio of the page cache for each dirty page.
+    pub(crate) fn device_bytes_written(&self) -> Option<u64> {
+        let device = fs::metadata(&self.directory).ok()?.dev();
+        let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
+        let counters = fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat")).ok()?;
+        let sectors: u64 = counters.split_whitespace().nth(6)?.parse().ok()?;
+        Some(sectors * 512)
+    }
+
     /// Polls the status of a member until `is_reached` returns true.
     pub(crate) async fn wait_for(
         &mut self,

@@ -61,21 +61,23 @@ fn hiqlite(program: &Path, options: &Options) -> Result<f64, Failure> {
     Ok(String::from_utf8(output.stdout)?.split_whitespace().next().ok_or("hiqlite has failed")?.parse()?)
 }
 
-/// Returns the transactions per second of SQLite alone, with the example's cache and checkpoints, and a sync for each transaction.
-/// SQLite has 1 writer at a time, so 1 thread without a network is its best case.
-fn alone(file: &Path, options: &Options) -> Result<f64, Failure> {
+/// Returns the transactions per second of SQLite alone, with the example's cache and checkpoints. Each commit has `batch` transactions, and is
+/// synced. SQLite has 1 writer at a time, so 1 thread without a network is its best case.
+fn alone(file: &Path, options: &Options, batch: u32) -> Result<f64, Failure> {
     let connection = Connection::open(file)?;
     connection.execute_batch(
         "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA cache_size = -65536; PRAGMA wal_autocheckpoint = 16384",
     )?;
     let (start, mut count) = (Instant::now(), 0);
     while start.elapsed().as_secs_f64() < options.seconds {
-        let account = accounts::random_account(options.mebibytes);
         connection.prepare_cached("BEGIN IMMEDIATE")?.execute([])?;
-        connection.prepare_cached(accounts::UPDATE)?.execute([account])?;
-        connection.prepare_cached(accounts::INSERT)?.execute((account, accounts::note()))?;
+        for _ in 0..batch {
+            let account = accounts::random_account(options.mebibytes);
+            connection.prepare_cached(accounts::UPDATE)?.execute([account])?;
+            connection.prepare_cached(accounts::INSERT)?.execute((account, accounts::note()))?;
+        }
         connection.prepare_cached("COMMIT")?.execute([])?;
-        count += 1;
+        count += batch;
     }
     Ok(f64::from(count) / start.elapsed().as_secs_f64())
 }
@@ -146,8 +148,7 @@ impl Benchmark {
 
     /// Measures the load on 3 members. Returns the outcome, and the text for the row of bytes and space.
     async fn live(&mut self) -> Result<(load::Outcome, String), Failure> {
-        let (before, database) =
-            (self.cluster.proc_field(1, "io", "write_bytes:")?, self.cluster.database(1));
+        let (before, database) = (self.cluster.device_bytes_written(), self.cluster.database(1));
         let (load, mut extra_max, mut log_max) = (self.load(), 0, 0);
         while !load.is_finished() {
             let mut state = self.cluster.files(1, "state");
@@ -158,9 +159,11 @@ impl Benchmark {
         }
         let outcome = load.await??;
         self.settle().await?;
-        let bytes = self.cluster.proc_field(1, "io", "write_bytes:")? - before;
+        let bytes = before
+            .zip(self.cluster.device_bytes_written())
+            .map_or(f64::NAN, |(before, after)| (after - before) as f64);
         let command_bytes = transaction(accounts::random_account(self.options.mebibytes)).into_bytes()?.len();
-        let per_byte = bytes as f64 / self.written.load(Relaxed) as f64 / command_bytes as f64;
+        let per_byte = bytes / 3.0 / self.written.load(Relaxed) as f64 / command_bytes as f64;
         let (extra, log) = (extra_max as f64 / MIB, log_max as f64 / MIB);
         Ok((
             outcome,
@@ -231,7 +234,8 @@ async fn main() -> Result<(), Failure> {
     fs::create_dir(&initial)?;
     let file = initial.join(Sqlite::FILE);
     Connection::open(&file)?.execute_batch(&accounts::create(options.mebibytes))?;
-    let (alone, copy) = (alone(&file, &options)?, copy(&file)?);
+    File::open(&file)?.sync_all()?;
+    let (alone, batched, copy) = (alone(&file, &options, 1)?, alone(&file, &options, 1000)?, copy(&file)?);
     println!("| measure | {} MiB | details |\n|---|---|---|", options.mebibytes);
 
     let mut bench = Benchmark { cluster: Cluster::new(directory.path())?, options, written: Arc::default() };
@@ -251,11 +255,13 @@ async fn main() -> Result<(), Failure> {
         format!("{:.2}× | hiqlite {rate:.0}/s", live / rate)
     });
     println!("| the same relative to hiqlite | {beside} |");
-    println!("| bytes written per command byte; peak space beyond database and log | {written} | member 1 |");
+    println!(
+        "| bytes written per command byte; peak space beyond database and log | {written} | for each member |"
+    );
     println!("| restart after a crash | {:.2} s | a follower under load |", bench.restart().await?);
     let catch_up = bench.catch_up().await?;
     println!(
-        "| catch-up from the log, relative to the live rate | {:.1}× | {catch_up:.0}/s |",
+        "| catch-up from the log, relative to the live rate | {:.1}× | {catch_up:.0}/s; SQLite alone with 1,000 per commit {batched:.0}/s |",
         catch_up / live
     );
     println!(
