@@ -201,6 +201,7 @@ tests::on_every_engine! { tests::mount:
     }
     events {
         timers_across_failover_fire_once_in_order,
+        timers_overdue_are_proposed_by_one_member,
         timer_on_disk_fires_after_restart,
         timer_wakes_quiescent_group needs Leader,
         members_and_labels_reach_all_replicas_alike,

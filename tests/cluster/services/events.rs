@@ -58,6 +58,17 @@ pub(crate) async fn timers_across_failover_fire_once_in_order<E: Engine>() {
     stop(nodes).await;
 }
 
+pub(crate) async fn timers_overdue_are_proposed_by_one_member<E: Engine>() {
+    let site = Site::new(&[1, 2, 3]);
+    let nodes = three::<E>(&site).await;
+    let before = nodes[0].read_barrier(ReadLevel::Linearizable).await.unwrap();
+    nodes[0].propose_batch((0..40).map(|number| Command::Schedule(0, number))).await.unwrap();
+    wait_for(&nodes[0], |jobs| jobs.numbers.len() == 40).await;
+    let entries = nodes[0].read_barrier(ReadLevel::Linearizable).await.unwrap().0 - before.0;
+    assert!(entries < 60, "40 timers took {entries} entries");
+    stop(nodes).await;
+}
+
 pub(crate) async fn timer_on_disk_fires_after_restart<E: Engine>() {
     let site = Site::new(&[1]);
     let node = site.start::<E>(1).await;
