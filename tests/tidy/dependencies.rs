@@ -54,7 +54,13 @@ const ALLOWED: [(&str, &[&str], &[&str]); 17] = [
             "quorate-client",
         ],
         // For the manual and the kv example.
-        &["quorate-coordination", "quorate-discovery", "quorate-partitions", "quorate-transactions"],
+        &[
+            "quorate-coordination",
+            "quorate-discovery",
+            "quorate-partitions",
+            "quorate-testkit",
+            "quorate-transactions",
+        ],
     ),
 ];
 
