@@ -175,7 +175,8 @@ impl<M: Message> PeerMessage<M> {
             Self::MembersWanted => 16,
             Self::Members(_) => 17,
             Self::PayloadSchema(_) => 18,
-            Self::Applied(_) => 19,
+            // 19 is a bundle between hosts.
+            Self::Applied(_) => 20,
         }
     }
 
@@ -342,7 +343,7 @@ impl<M: Message> PeerMessage<M> {
                 return Ok(Self::Members(members));
             }
             18 => return Ok(Self::PayloadSchema(PayloadSchema::decode(from))),
-            19 => Self::Applied(Index(from.try_get_u64_le()?)),
+            20 => Self::Applied(Index(from.try_get_u64_le()?)),
             _ => return Err(MessageError("unknown kind")),
         };
         if from.has_remaining() { Err(MessageError("bytes are left over")) } else { Ok(message) }

@@ -126,7 +126,7 @@ fn other_messages() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
         ),
         (PeerMessage::ChunkAck { index, offset: 6 }, "07 0500000000000000 0600000000000000"),
         (PeerMessage::StoreQuery, "0a"),
-        (PeerMessage::Applied(index), "13 0500000000000000"),
+        (PeerMessage::Applied(index), "14 0500000000000000"),
         (PeerMessage::Hello, "0b 68656c6c6f206f6620636c7573746572 02 00000000000000000000000000000000"),
         (PeerMessage::Readmit { lost: StoreId(9) }, "0e 09000000000000000000000000000000"),
         (PeerMessage::SnapshotDelegated { to: node, least: index }, "0c 0500000000000000 0500000000000000"),
@@ -183,6 +183,7 @@ fn encoding_protocol_version_1_matches_golden_bytes() {
         let is_known = decode_head(noise) != Err(MessageError("unknown kind"));
         let has_golden_bytes = golden().iter().any(|(message, _)| encode_head(message)[0] == kind);
         assert_eq!(is_known, has_golden_bytes, "kind {kind}");
+        assert!(!is_known || kind != 19, "kind 19 is a bundle between hosts");
     }
 }
 
