@@ -25,7 +25,7 @@ impl StateMachine for Text {
 
     fn apply(&mut self, at: ApplyContext, letters: u64) -> u64 {
         let letter = char::from(b'a' + (at.index.0 % 26) as u8);
-        self.0.extend((0..letters).map(|_| letter));
+        self.0.push_str(&letter.to_string().repeat(letters as usize));
         self.0.len() as u64
     }
 
