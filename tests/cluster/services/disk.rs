@@ -99,7 +99,7 @@ pub(crate) async fn reads_run_beside_apply_and_each_other<E: Engine>() {
     let barrier = Arc::new(Barrier::new(3));
     let meet = |times| {
         let barrier = barrier.clone();
-        move || (0..times).for_each(|_| drop(barrier.wait()))
+        move || (0..times).for_each(|_| _ = barrier.wait())
     };
     let reads = [meet(2), meet(2)].map(|meet| node.read(move |_| meet()));
     tokio::task::spawn_blocking(meet(1)).await.unwrap();

@@ -153,7 +153,7 @@ fn snapshot_interval_after_large_snapshot_grows_with_its_size() {
     let mebibytes_until_due = |config: NodeConfig, snapshot_mebibytes: u64| {
         let mut queue = ApplyQueue::new(&Arc::new(config), Index::ZERO);
         queue.set_snapshot_bytes(snapshot_mebibytes << 20);
-        (1..).find(|_| {
+        (1..=10_000).find(|_| {
             queue.dispatch(1 << 20, queue.next());
             queue.is_snapshot_due()
         })
