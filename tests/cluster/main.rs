@@ -203,6 +203,7 @@ tests::on_every_engine! { tests::mount:
         timers_across_failover_fire_once_in_order,
         timers_overdue_are_proposed_by_one_member,
         timer_on_disk_fires_after_restart,
+        host_groups_on_disk_send_database_and_fire_timers,
         timer_wakes_quiescent_group needs Leader,
         members_and_labels_reach_all_replicas_alike,
         new_member_replaying_log_gets_same_members needs MembershipChange,

@@ -155,7 +155,7 @@ pub(crate) async fn lagging_member_gets_files_and_keeps_no_copy<E: Engine>() {
     numbers(&nodes[2]).await;
     assert_eq!(add_once(&nodes[2], session, 0, 20).await, 21);
     assert!(numbers(&nodes[2]).await.into_iter().eq(0..21));
-    assert!(site.state_directory(3).join("db-2/padding").exists(), "the files were not moved into place");
+    assert!(site.has_received_database(3), "the files were not moved into place");
     wait_while(|| (1..=3).any(|id| site.names(id).len() > 1)).await;
     let snapshots = fs::read_dir(site.root.path().join("log-3/snapshots")).unwrap();
     assert!(snapshots.map(|file| file.unwrap().metadata().unwrap().len()).sum::<u64>() < 64 << 10);

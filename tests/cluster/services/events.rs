@@ -13,7 +13,8 @@ use quorate::{Host, Node, NodeId, ReadLevel, StateMachine};
 use tests::{stop, wait_while};
 use tokio::time::sleep;
 
-use super::jobs::{Command, Jobs, Site, add_once, open_session};
+use super::disk::add_all;
+use super::jobs::{Command, Jobs, Site, add_once, numbers, open_session};
 
 const LOCAL: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 
@@ -103,6 +104,36 @@ pub(crate) async fn timer_wakes_quiescent_group<E: Engine>() {
         }
     }
     stop(nodes).await;
+}
+
+pub(crate) async fn host_groups_on_disk_send_database_and_fire_timers<E: Engine>() {
+    let (network, mut sites) = (LocalNetwork::new(), [Site::new(&[]), Site::new(&[])]);
+    let hosts = [1, 2, 3].map(|id| {
+        let host = Host::builder("jobs", id).engine::<E>().storage(SharedMemoryLog::new());
+        host.transport(network.transport(id)).start().unwrap()
+    });
+    for (group, site) in (0..).zip(&mut sites) {
+        site.config.keep_bytes_max = 0;
+        let nodes = [1, 2, 3].map(|id| {
+            let builder = hosts[id as usize - 1].group(group, [1, 2, 3], site.state(id));
+            builder.config(site.config.clone()).start().unwrap()
+        });
+        add_all(&nodes[2], 0..5).await;
+        nodes[2].shutdown().await;
+        add_all(&nodes[0], 5..20).await;
+        for node in &nodes[..2] {
+            numbers(node).await;
+            node.take_snapshot().await.unwrap();
+        }
+        nodes[0].propose(Command::Schedule(100, 20)).await.unwrap();
+        let builder = hosts[2].group(group, [1, 2, 3], site.state(3));
+        let restarted = builder.config(site.config.clone()).start().unwrap();
+        while !numbers(&restarted).await.into_iter().eq(0..21) {
+            sleep(Duration::from_millis(5)).await;
+        }
+        assert!(site.has_received_database(3), "no database was sent: {:?}", site.names(3));
+        stop(nodes.into_iter().chain([restarted]).collect::<Vec<_>>()).await;
+    }
 }
 
 fn zones(members: &[Member]) -> Vec<&str> {

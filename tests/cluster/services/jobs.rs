@@ -261,6 +261,12 @@ impl Site {
             .collect()
     }
 
+    /// Returns whether the database of node `id` has a file that only an export creates. With Paxos, several members may send a database.
+    pub(crate) fn has_received_database(&self, id: u64) -> bool {
+        let has_padding = |name: &str| self.state_directory(id).join(name).join("padding").exists();
+        self.names(id).iter().any(|name| name.starts_with("db-") && has_padding(name))
+    }
+
     pub(crate) fn log(&self, id: u64) -> FileLog {
         FileLog::open_with_config(self.root.path().join(format!("log-{id}")), short_segments()).unwrap()
     }
