@@ -8,7 +8,7 @@
 //! curl localhost:8003/count
 //! ```
 //!
-//! Whoever reaches the service's routes also reaches the 2 routes of quorate, so both demand a secret. A real service gives its clients
+//! Any client of the service's routes also reaches the 2 routes of quorate, so both require a secret. A real service gives its clients
 //! another secret than its members.
 
 mod upgrade;

@@ -17,7 +17,7 @@ use crate::protocol::limits::Limits;
 use crate::protocol::request::Request;
 use crate::server::pipeline::Pipeline;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn request(line: &str) -> Request {
     let words: Vec<Bytes> = line.split(' ').map(|word| word.to_owned().into()).collect();
@@ -96,7 +96,7 @@ async fn write_during_keys_completes_and_is_not_seen() {
         node.propose(command("SET during v")).await.unwrap();
         node.read(|_| ()).await.unwrap();
     };
-    timeout(PATIENCE, written).await.expect("no query delays the write");
+    timeout(TIMEOUT, written).await.expect("no query delays the write");
     assert!(!keys.is_finished(), "KEYS ran on the state machine");
     drop(closed);
     assert_eq!(keys.await.unwrap(), "*1\r\n$6\r\nbefore\r\n");
