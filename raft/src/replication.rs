@@ -60,12 +60,9 @@ impl Raft {
         self.send_read_round(effects);
     }
 
-    /// Sends heartbeats to confirm the pending reads, unless appends can piggyback the read round: either the appends just sent, or the next
-    /// appends while a quorum still has entries to acknowledge. At the latest, the next periodic heartbeat carries the round.
+    /// Sends heartbeats to confirm the pending reads, unless the appends of this step have carried the read round to a quorum.
     fn send_read_round(&mut self, effects: &mut Effects<Message>) {
-        let Self { node, timers, membership, state: State::Leader(leading), scratch, .. } = self else {
-            return;
-        };
+        let Self { node, membership, state: State::Leader(leading), scratch, .. } = self else { return };
         if !leading.reads.is_round_due() {
             return;
         }
@@ -77,13 +74,7 @@ impl Raft {
         };
         let round_sent = membership.quorum_reached(scratch, round_sent).map(ReadRound).unwrap_or_default();
         reads.was_asked(round_sent);
-        let busy = |peer: &Peer| {
-            let acknowledges = !peer.stalled && !timers.is_long_ago(peer.contact.0);
-            acknowledges && peer.window().is_some_and(|window| !window.is_empty())
-        };
-        if reads.is_round_due()
-            && !membership.quorum_holds(|member| member == *node || peer(member).is_some_and(busy))
-        {
+        if reads.is_round_due() {
             self.send_heartbeats(effects);
         }
     }

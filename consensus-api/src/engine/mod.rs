@@ -252,7 +252,7 @@ pub struct FlowLimits {
 
 impl Default for FlowLimits {
     fn default() -> Self {
-        Self { inflight_frames_max: 4, inflight_bytes_max: 8 << 20, frame_bytes_max: 1 << 20 }
+        Self { inflight_frames_max: 4096, inflight_bytes_max: 8 << 20, frame_bytes_max: 1 << 20 }
     }
 }
 

@@ -17,7 +17,7 @@ pub struct ReadRound(pub u64);
 ///
 /// Each read gets a [`ReadRound`] number, and every message to a peer carries the newest number. A peer that echoes a read's number, or a
 /// higher number, still followed this leader after the read began. A round of echoes from a quorum confirms all reads that were pending
-/// when the round began. The next round starts when the previous round is complete.
+/// when the round began. Rounds overlap, so a read does not wait for the round trip of an earlier read.
 ///
 /// A leader never reuses a number within its term, and the engine must ignore echoes from other terms. A delayed or duplicated echo
 /// therefore cannot confirm a later read (etcd-io/raft#397).
@@ -87,8 +87,7 @@ impl ReadQueue {
 
     /// Returns whether the waiting reads need a new round of messages.
     pub fn is_round_due(&self) -> bool {
-        let unconfirmed = self.waiting.back().is_some_and(|read| read.round > self.confirmed);
-        unconfirmed && self.confirmed >= self.sent
+        self.waiting.back().is_some_and(|read| read.round > self.confirmed.max(self.sent))
     }
 
     /// Records that `round` or a higher number was sent to a quorum.

@@ -71,8 +71,9 @@ options! {
         entry_bytes_max: usize = [1 MiB] in [0 ..= 64 MiB],
         /// Size in bytes of the cache of recent entries.
         cache_bytes_max: usize = [32 MiB] in [0 ..],
-        /// Maximum number of unacknowledged frames with entries per peer. A few large frames give more throughput than many small frames.
-        inflight_frames_max: usize = [4] in [1 ..],
+        /// Maximum number of unacknowledged frames with entries per peer. The default is high enough that `inflight_bytes_max` is the
+        /// effective limit, so a write does not wait for the acknowledgement of an earlier write.
+        inflight_frames_max: usize = [4096] in [1 ..],
         /// Maximum bytes of unacknowledged entries per peer.
         inflight_bytes_max: usize = [8 MiB] in [1 ..],
         /// Maximum bytes of entries in a frame. A larger entry is sent in a frame of its own.

@@ -10,7 +10,7 @@ use super::{Body, Message, MultiPaxos, State};
 use crate::chosen::Purpose;
 
 /// Minimum number of consecutive no-ops that are sent as a range. Shorter runs are sent as entries, together with their neighbours.
-/// Otherwise holes that alternate with values would cause many small frames, and only a few frames may be in flight.
+/// Otherwise holes that alternate with values would cause many small frames.
 const NOOPS_MIN: u64 = 64;
 
 impl MultiPaxos {
