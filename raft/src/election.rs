@@ -129,7 +129,10 @@ impl Raft {
             let term = if granted { term } else { self.term };
             let body = Body::Vote { pre, granted };
             effects.send(from, After::Now, Message { term, body });
-            if is_behind && self.is_last_candidate(from) {
+            // The candidate may have ignored this member's own pre-vote, which arrived before the candidate had lost its leader.
+            let has_asked =
+                matches!(&self.state, State::PreCandidate(tally) if !tally.needs_all && !tally.has(from));
+            if is_behind && (has_asked || self.is_last_candidate(from)) {
                 self.on_election_due(effects);
             }
             return;
@@ -170,7 +173,7 @@ impl Raft {
     /// responded within that timeout.
     fn has_live_leader(&mut self) -> bool {
         match self.state {
-            State::Follower { following } => following && !self.timers.is_long_ago(self.timers.contact),
+            State::Follower { following } => following && self.timers.is_leader_live(),
             State::Leader(_) => self.has_quorum_contact(),
             State::PreCandidate(_) | State::Candidate(_) => false,
         }
@@ -313,7 +316,7 @@ impl Raft {
         if !matches!(self.state, State::Follower { following: true }) {
             self.state = State::Follower { following: true };
         }
-        self.timers.record_leader_contact();
+        self.timers.follow(self.node, from, &self.membership);
         true
     }
 }

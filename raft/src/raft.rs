@@ -214,6 +214,14 @@ impl Engine for Raft {
         self.on_host_heartbeat(member, at);
     }
 
+    fn record_down(&mut self, now: Time, member: NodeId) {
+        let is_leader =
+            self.leader == Some(member) && matches!(self.state, State::Follower { following: true });
+        if is_leader && self.options.lease_drift_ppm_max.is_none() {
+            self.timers.record_leader_down(now);
+        }
+    }
+
     fn record_applied(&mut self, member: NodeId, applied: Index) {
         self.change.record_applied(member, applied);
     }

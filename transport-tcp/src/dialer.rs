@@ -58,11 +58,12 @@ impl Dialer {
         let mut address_changes = self.addresses.watch();
         let mut peer_starts = self.registry.watch_incarnations(self.peer);
         let mut address_timeout = ADDRESS_TIMEOUT_MIN;
+        let mut was_connected = false;
         loop {
             peer_starts.mark_unchanged();
             let sources = address_changes.borrow_and_update().clone();
             tokio::select! {
-                lifetime = self.attempt(&sources, address_timeout) => {
+                lifetime = self.attempt(&sources, address_timeout, &mut was_connected) => {
                     address_timeout = if lifetime.is_zero() { address_timeout.saturating_mul(2) } else { ADDRESS_TIMEOUT_MIN };
                     // A connection that breaks at once does not count as a success.
                     if lifetime > config.reconnect_wait_max {
@@ -81,8 +82,14 @@ impl Dialer {
         }
     }
 
-    /// Connects, and uses the connection until it ends. Returns the connection's lifetime; zero if connecting failed.
-    async fn attempt(&self, sources: &Sources, address_timeout: Duration) -> Duration {
+    /// Connects, and uses the connection until it ends. Returns the connection's lifetime; zero if connecting failed. `was_connected` says
+    /// whether there was a connection since the peer was last reported as down.
+    async fn attempt(
+        &self,
+        sources: &Sources,
+        address_timeout: Duration,
+        was_connected: &mut bool,
+    ) -> Duration {
         if self.purpose == Purpose::Bulk {
             self.outbox.wait_until_nonempty().await; // dialled only when there are frames to send
         }
@@ -98,6 +105,7 @@ impl Dialer {
                     self.registry.set_dialled(self.peer, Arc::clone(&process));
                 }
                 self.on_connected(&handshake);
+                *was_connected = self.purpose == Purpose::Consensus;
                 let since = Instant::now();
                 let close_reason = self.serve(socket, handshake, &process, pongs).await;
                 self.on_disconnected(&close_reason);
@@ -105,6 +113,11 @@ impl Dialer {
             }
             Err(close_reason) => {
                 self.on_disconnected(&close_reason);
+                // A reset alone proves nothing: a live peer accepts the next connection.
+                let is_refused = matches!(&close_reason, CloseReason::Io(error) if error.kind() == std::io::ErrorKind::ConnectionRefused);
+                if is_refused && std::mem::take(was_connected) {
+                    self.registry.inbox.push_event(TransportEvent::Down(self.peer));
+                }
                 Duration::ZERO
             }
         }

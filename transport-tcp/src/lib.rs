@@ -49,7 +49,8 @@
 //! [`TransportEvent::Unreachable`](consensus_api::TransportEvent::Unreachable). Until
 //! [`TransportEvent::Connected`](consensus_api::TransportEvent::Connected), frames to that peer are refused, because they would be stale when
 //! delivered. The loss of a bulk connection is not reported: the node requests the lost data again. A new connection delivers nothing before
-//! its predecessor is revoked. A connection whose pings get no response is closed.
+//! its predecessor is revoked. A connection whose pings get no response is closed. If the peer's machine then refuses a new connection, the
+//! node also gets [`TransportEvent::Down`](consensus_api::TransportEvent::Down).
 //!
 //! **Bounds.** Each outbox is bounded in bytes per lane; a full outbox refuses frames. The inbox is bounded in bytes per peer and purpose; a
 //! full inbox stops the reader, and the backpressure eventually fills the sender's outbox. Connections without a finished handshake are

@@ -150,6 +150,12 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
         let _ = (member, at);
     }
 
+    /// Reports that the process of `member` seems to have ended. If `member` is the leader, a follower may campaign and vote without waiting
+    /// for the election timeout. The report may be false, so an engine must ignore it if leases are enabled. The default ignores it.
+    fn record_down(&mut self, now: Time, member: NodeId) {
+        let _ = (now, member);
+    }
+
     /// Reports to a leader that the state machine of the learner `member` has applied the log up to `applied`. Once a learner has a report,
     /// the leader promotes it only when its state machine has caught up too. The default ignores the report.
     fn record_applied(&mut self, member: NodeId, applied: Index) {

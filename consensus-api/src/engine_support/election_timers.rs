@@ -27,7 +27,28 @@ pub struct ElectionTimers {
     pub votes_from: Time,
     /// The election timeout last drawn.
     timeout: Duration,
+    /// The leader that this member follows, and this member's position among the successors of that leader.
+    succession: Option<(NodeId, Succession)>,
+    /// Whether the leader's process has ended since its last message.
+    is_leader_down: bool,
     random: Prng,
+}
+
+/// The position of a voter among the voters that may succeed a leader.
+#[derive(Clone, Copy, Debug)]
+struct Succession {
+    position: u32,
+    count: u32,
+}
+
+impl Succession {
+    /// Returns the position of `node`. The order depends on the leader's store, so it differs from group to group.
+    fn of(node: NodeId, leader: NodeId, members: &Membership) -> Self {
+        let others = || members.voters().iter().filter(|voter| **voter != leader);
+        let (count, position) = (others().count().max(1) as u32, others().position(|voter| *voter == node));
+        let first = Prng(members.store(leader).unwrap_or_default().0 as u64).below(count.into()) as u32;
+        Self { position: (position.unwrap_or_default() as u32 + first) % count, count }
+    }
 }
 
 impl ElectionTimers {
@@ -45,6 +66,8 @@ impl ElectionTimers {
             started: now,
             votes_from,
             timeout,
+            succession: None,
+            is_leader_down: false,
             random,
         };
         timers.draw_election();
@@ -103,13 +126,44 @@ impl ElectionTimers {
     pub fn draw_election(&mut self) {
         let Timing { election_timeout_min: min, election_timeout_max: max, .. } = self.timing;
         self.timeout = self.random.between(min, max);
-        (self.election, self.early) = (self.now + self.timeout, None);
+        (self.election, self.early, self.succession) = (self.now + self.timeout, None, None);
     }
 
     /// Records a message from the leader, and restarts the election timer with the same timeout.
     pub fn record_leader_contact(&mut self) {
-        (self.contact, self.early) = (self.now, None);
+        (self.contact, self.early, self.is_leader_down) = (self.now, None, false);
         self.election = self.now + self.timeout;
+    }
+
+    /// Records a message from `leader` on the follower `node`, and restarts the election timer.
+    ///
+    /// The first election after the loss of a leader needs no random timeout. The followers campaign in a fixed order, 2 heartbeats apart.
+    /// The first follower waits half a heartbeat beyond the minimum timeout, so that the other followers have timed out too. If no follower
+    /// wins, the next timeouts are random.
+    #[inline]
+    pub fn follow(&mut self, node: NodeId, leader: NodeId, members: &Membership) {
+        self.record_leader_contact();
+        let Succession { position, count } = match self.succession {
+            Some((known, succession)) if known == leader => succession,
+            _ => self.succession.insert((leader, Succession::of(node, leader, members))).1,
+        };
+        let Timing { heartbeat, election_timeout_min: min, election_timeout_max: max } = self.timing;
+        let interval = heartbeat.saturating_mul(2).min(max.saturating_sub(min) / count);
+        self.election = self.now + min + interval / 4 + interval * position;
+    }
+
+    /// Records that the process of the [followed](Self::follow) leader has ended. The followers campaign in the same order as after a timeout,
+    /// but without that timeout, and vote at once. Do not call this method if the leader may hold a lease.
+    pub fn record_leader_down(&mut self, now: Time) {
+        let Some((_, Succession { position, .. })) = self.succession else { return };
+        (self.now, self.is_leader_down) = (self.now.max(now), true);
+        let heartbeat = self.timing.heartbeat;
+        self.election = self.election.min(self.now + heartbeat / 2 + heartbeat.saturating_mul(2 * position));
+    }
+
+    /// Returns whether the leader has sent a message within the minimum election timeout, and its process has not ended since.
+    pub fn is_leader_live(&self) -> bool {
+        !self.is_leader_down && !self.is_long_ago(self.contact)
     }
 
     /// Records that the host of `leader` sent a host heartbeat at time `at`, which replaces a heartbeat to the quiescent follower `node`.
@@ -125,12 +179,9 @@ impl ElectionTimers {
         if at <= self.contact {
             return;
         }
-        let others = || members.voters().iter().filter(|voter| **voter != leader);
-        let (count, position) = (others().count().max(1) as u32, others().position(|voter| *voter == node));
-        let first = Prng(members.store(leader).unwrap_or_default().0 as u64).below(count.into()) as u32;
-        let slice = (position.unwrap_or_default() as u32 + first) % count;
+        let Succession { position: slice, count } = Succession::of(node, leader, members);
         let Timing { election_timeout_min: min, election_timeout_max: max, .. } = self.timing;
-        (self.contact, self.early) = (at, None);
+        (self.contact, self.early, self.is_leader_down) = (at, None, false);
         self.election = at
             + min
             + max.saturating_sub(min) / count * slice

@@ -69,6 +69,11 @@ pub enum TransportEvent {
     /// The connection to this peer is lost. New frames to the peer are dropped, and earlier frames may have been dropped. The node holds
     /// back what it can until the peer is connected again or sends a frame.
     Unreachable(NodeId),
+    /// The process of this peer has ended: after its connection was lost, its machine refused a new connection. The event follows
+    /// [`Unreachable`](Self::Unreachable), and is optional. If the peer was the leader, the followers elect another leader at once.
+    ///
+    /// A false report is safe, but a majority of false reports causes an election.
+    Down(NodeId),
     /// A connection was rejected by this node or by the peer, for a reason that needs an operator's attention.
     Refused {
         /// The peer, if known.

@@ -85,7 +85,10 @@ impl Mailbox {
         let (mut state, bytes) = (lock(&self.state), cost(&arrival));
         let has_capacity = state.bytes < BYTES_MAX && all_bytes.load(Ordering::Relaxed) < ALL_BYTES_MAX;
         let is_needed = state.quiescent.is_none()
-            || !matches!(arrival, TransportEvent::Connected(_) | TransportEvent::Unreachable(_));
+            || !matches!(
+                arrival,
+                TransportEvent::Connected(_) | TransportEvent::Unreachable(_) | TransportEvent::Down(_)
+            );
         if !is_needed || !has_capacity && state.bytes + bytes > BYTES_MIN {
             return;
         }

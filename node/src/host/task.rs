@@ -147,6 +147,7 @@ impl Task {
                 TransportEvent::Connected(peer) | TransportEvent::Unreachable(peer) => {
                     self.report_connection(*peer, &arrival, &mailboxes);
                 }
+                TransportEvent::Down(_) => self.deliver_to_other_groups(&arrival, &mailboxes),
                 TransportEvent::Refused { reason, .. } => state.warn(reason),
                 _ => {}
             }

@@ -112,9 +112,7 @@ impl MultiPaxos {
     /// within that time.
     fn has_live_leader(&mut self) -> bool {
         match &self.state {
-            State::Following(following) => {
-                following.leader_active && !self.timers.is_long_ago(self.timers.contact)
-            }
+            State::Following(following) => following.leader_active && self.timers.is_leader_live(),
             State::Proposing(_) => self.has_quorum_contact(),
             State::PreVote(_) => false,
         }

@@ -152,7 +152,7 @@ impl MultiPaxos {
         if !was_active {
             self.timers.draw_election();
         }
-        self.timers.record_leader_contact();
+        self.timers.follow(self.node, from, self.configurations.in_force());
         if self.lease.is_some() {
             self.grant_lease();
         }

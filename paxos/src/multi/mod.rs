@@ -255,6 +255,13 @@ impl Engine for MultiPaxos {
         self.on_host_heartbeat(member, at);
     }
 
+    fn record_down(&mut self, now: Time, member: NodeId) {
+        let is_following = matches!(&self.state, State::Following(following) if following.leader_active);
+        if is_following && self.acceptor.promised().node == member && self.lease.is_none() {
+            self.timers.record_leader_down(now);
+        }
+    }
+
     fn record_applied(&mut self, member: NodeId, applied: Index) {
         self.change.record_applied(member, applied);
     }

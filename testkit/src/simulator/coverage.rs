@@ -30,6 +30,7 @@ const ALWAYS: [&str; 35] = [
     "partitions",
     "pauses",
     "connections broken",
+    "peers reported down",
     "frames of nonsense",
     "sessions opened",
     "sessions expired",

@@ -162,6 +162,11 @@ impl RandomStreams {
 #[derive(Debug)]
 enum SimEvent {
     Frame(Packet),
+    /// The transport of `node` reports that the process of `peer` has ended, which may be false.
+    Down {
+        node: NodeId,
+        peer: NodeId,
+    },
     Reconnect {
         a: NodeId,
         b: NodeId,

@@ -171,6 +171,22 @@ impl<E: Engine> Simulation<E> {
         self.count(mark);
         self.journal.log(self.queue.now(), Kind::Stop, node, || format!("node {node} {how}"));
         self.queue.schedule_in(down, SimEvent::Restart { node });
+        self.report_down(node);
+    }
+
+    /// With a probability of 1/2, reports to the other nodes that `peer` is down. A machine that has lost its power refuses no connection.
+    fn report_down(&mut self, peer: NodeId) {
+        if self.rngs.crash.one_in(2) {
+            for node in self.members.iter().map(|member| member.id).filter(|node| *node != peer) {
+                let delay = Duration::from_micros(self.rngs.crash.below(60_000));
+                self.queue.schedule_in(delay, SimEvent::Down { node, peer });
+            }
+        }
+    }
+
+    pub(super) fn peer_down(&mut self, node: NodeId, peer: NodeId) -> Checked {
+        self.count("peers reported down");
+        self.arrival(position(node), TransportEvent::Down(peer))
     }
 
     /// Ends the process of a node that has stopped on a disk error, and schedules its restart.
@@ -204,6 +220,8 @@ impl<E: Engine> Simulation<E> {
         let (a_id, b_id) = (self.members[a].id, self.members[b].id);
         self.network.break_connection(a_id, b_id);
         self.count("connections broken");
+        // The report is false, as with a firewall that refuses connections.
+        self.report_down(a_id);
         let what = || format!("the connection of nodes {a_id} and {b_id} breaks");
         self.journal.log(self.queue.now(), Kind::Link, a_id, what);
         self.queue.schedule_in(downtime, SimEvent::Reconnect { a: a_id, b: b_id });

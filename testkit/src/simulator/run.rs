@@ -211,6 +211,7 @@ impl<E: Engine> Simulation<E> {
                 self.network.heal();
                 self.journal.log(self.queue.now(), Kind::Heal, None, || "the partition heals".to_owned());
             }
+            SimEvent::Down { node, peer } => self.peer_down(node, peer)?,
             SimEvent::Reconnect { a, b } => self.reconnect(a, b)?,
             SimEvent::Fault(fault) => self.inject(fault)?,
         }
