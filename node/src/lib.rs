@@ -33,8 +33,8 @@
 //!   few writes are in flight, further writes are merged.
 //! * **Durable before sent.** A message that asserts durability is held until its write is durable. It is dropped if the asserted state was
 //!   overwritten meanwhile. A leader replicates entries without waiting for its own disk.
-//! * **Durable before applied.** An entry is applied once it is committed and durable on this node. [`NodeConfig::apply_ahead_bytes_max`]
-//!   lets the state machine run ahead of a slow disk, but a snapshot never does.
+//! * **Committed before applied.** An entry is applied once it is durable on a quorum. The state machine may run ahead of this node's own
+//!   disk by [`NodeConfig::apply_ahead_bytes_max`], but a snapshot and a state on disk never do.
 //! * **Every request completes.** A proposal that certainly did not take effect is retried, in its original order, until its deadline. A
 //!   proposal that may have taken effect is never retried, and fails with [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown).
 //! * **Exactly once in a session.** A command in a client session is applied once, and every retry gets the same response bytes. The cached

@@ -87,7 +87,7 @@ options! {
         /// entry that the node could lose. With a higher value, a leader whose disk is slower than its followers' disks keeps responding: a
         /// quorum has the entries, and sends them again after a restart. A snapshot never runs ahead of the local log. Neither does a state
         /// machine that persists its own state ([`StateMachine::applied`](consensus_api::StateMachine::applied)).
-        apply_ahead_bytes_max: usize = [0] in [0 ..],
+        apply_ahead_bytes_max: usize = [16 MiB] in [0 ..],
         /// The place where the state machine runs. If this is not set, a state machine that [may
         /// block](consensus_api::StateMachine::may_block) or persists its own state runs on a thread. Any other state machine runs on the
         /// node's task from its first command. It moves to a thread permanently if a batch takes longer than half a heartbeat.
