@@ -7,7 +7,7 @@ use consensus_api::Capabilities;
 use crate::kernel::coverage::missing;
 
 /// Marks that occur on every engine and every disk. `frames of nonsense` are random bytes, and `strangers' frames` come from unknown peers.
-const ALWAYS: [&str; 35] = [
+const ALWAYS: [&str; 36] = [
     "writes answered",
     "reads answered",
     "outcomes unknown",
