@@ -11,25 +11,44 @@ use consensus_api::{Membership, NodeId, Prng};
 /// Round-robin backoff between competing proposers, scaled by an estimate of a ballot's latency.
 #[derive(Clone, Debug)]
 pub(crate) struct BallotBackoff {
-    /// The retransmission interval. It bounds the estimate.
+    /// The configured retransmission interval.
     retry_after: Duration,
+    /// Upper bound of the estimate.
+    latency_max: Duration,
     /// Estimated time that a ballot needs, over both phases, to get a value chosen.
     latency: Duration,
 }
 
 impl BallotBackoff {
     /// Creates a backoff whose initial estimate is a few round trips on a local network, for which `retry_after` is the usual timeout.
-    pub(crate) fn new(retry_after: Duration) -> Self {
-        Self { retry_after, latency: retry_after / 32 }
+    pub(crate) fn new(retry_after: Duration, latency_max: Duration) -> Self {
+        Self { retry_after, latency_max: latency_max.max(retry_after / 2), latency: retry_after / 32 }
     }
 
-    /// Updates the estimate with the time from the start of this member's ballot until the ballot won or lost.
+    /// Updates the estimate with the time from the start of this member's ballot until the ballot was given up.
     ///
-    /// A lost ballot would have needed longer, so the estimate grows until it suffices. `elapsed` is zero if this member backs off without a
-    /// ballot of its own. The estimate then decays, so that a single slow write does not delay the other members for long.
+    /// The ballot would have needed longer, so the estimate grows until it suffices. Above half the retransmission interval it at most doubles,
+    /// because a ballot may also have waited for a quorum to return. `elapsed` is zero if this member backs off without a ballot of its own.
+    /// The estimate then decays, so that a single slow write does not delay the other members for long.
     pub(crate) fn record_latency(&mut self, elapsed: Duration) {
         let (latency_min, decayed) = (self.retry_after / 512, self.latency / 16 * 15);
-        self.latency = elapsed.max(decayed).clamp(latency_min, self.retry_after / 2);
+        self.latency = elapsed.max(decayed).max(latency_min).min(self.bound_by(self.latency));
+    }
+
+    /// Updates the estimate with the time that a ballot of this member needed to get a value chosen.
+    pub(crate) fn record_success(&mut self, elapsed: Duration) {
+        self.record_latency(elapsed);
+        self.latency = self.latency.min(self.bound_by(elapsed));
+    }
+
+    /// Returns the highest estimate that `sample` justifies.
+    fn bound_by(&self, sample: Duration) -> Duration {
+        sample.saturating_mul(2).clamp(self.retry_after / 2, self.latency_max)
+    }
+
+    /// Returns the interval after which a message without a response is retransmitted.
+    pub(crate) fn retry_interval(&self) -> Duration {
+        self.retry_after.max(self.latency)
     }
 
     /// Returns how long `node` waits after seeing a ballot of `owner`. The wait covers that ballot and the members between `owner` and `node`.

@@ -106,12 +106,7 @@ fn check_leader(raft: &Raft, leading: &Leadership, invariants: &mut Invariants) 
         check_peer(raft, peer, invariants);
         invariants.hold(peer.round <= leading.reads.newest(), "no peer confirms a read that has not begun");
     }
-    let reads = &leading.reads;
-    invariants.hold(
-        leading.peers.iter().all(|peer| peer.round_sent <= reads.newest()),
-        "no peer is asked to confirm later reads",
-    );
-    invariants.0 += reads.check(leading.start);
+    invariants.0 += leading.reads.check(leading.start);
 }
 
 fn check_peer(raft: &Raft, peer: &Peer, invariants: &mut Invariants) {

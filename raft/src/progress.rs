@@ -31,8 +31,6 @@ pub(crate) struct Peer {
     pub(crate) commit_sent: Index,
     /// The newest read round that the peer has echoed.
     pub(crate) round: ReadRound,
-    /// The newest read round that was sent to the peer.
-    pub(crate) round_sent: ReadRound,
     /// The time of the peer's last message or host heartbeat.
     pub(crate) contact: UnhashedTime,
     /// The time of the peer's last message.
@@ -70,7 +68,6 @@ impl Peer {
             stalled: false,
             commit_sent: Index::ZERO,
             round: ReadRound::default(),
-            round_sent: ReadRound::default(),
             contact: UnhashedTime(now),
             last_response: UnhashedTime(now),
             priority: 0,

@@ -57,24 +57,7 @@ impl Raft {
     /// full, entries accumulate for the next frame.
     pub(crate) fn send_pending(&mut self, effects: &mut Effects<Message>) {
         self.send_entries(effects);
-        self.send_read_round(effects);
-    }
-
-    /// Sends heartbeats to confirm the pending reads, unless the appends of this step have carried the read round to a quorum.
-    fn send_read_round(&mut self, effects: &mut Effects<Message>) {
-        let Self { node, membership, state: State::Leader(leading), scratch, .. } = self else { return };
-        if !leading.reads.is_round_due() {
-            return;
-        }
-        let newest = leading.reads.newest();
-        let Leadership { peers, reads, .. } = leading;
-        let peer = |id| peers.iter().find(|peer| peer.id == id);
-        let round_sent = |member| {
-            if member == *node { newest.0 } else { peer(member).map_or(0, |peer| peer.round_sent.0) }
-        };
-        let round_sent = membership.quorum_reached(scratch, round_sent).map(ReadRound).unwrap_or_default();
-        reads.was_asked(round_sent);
-        if reads.is_round_due() {
+        if matches!(&self.state, State::Leader(leading) if leading.reads.is_round_due()) {
             self.send_heartbeats(effects);
         }
     }
@@ -92,7 +75,6 @@ impl Raft {
                 effects.snapshots_needed.push(peer.id);
                 continue;
             };
-            peer.round_sent = round;
             if peer.next <= log.last() {
                 let bytes_max = limits.frame_bytes_max;
                 let range = EntryRange { first: peer.next, last: log.last(), bytes_max };
@@ -283,7 +265,6 @@ impl Raft {
         let round = leading.reads.newest();
         leading.reads.was_asked(round);
         for peer in &mut leading.peers {
-            peer.round_sent = round;
             effects.send(peer.id, After::Now, heartbeat_message(*term, log, *commit, peer, round));
             peer.commit_sent = peer.matched.min(*commit);
         }

@@ -16,10 +16,10 @@ mod status;
 #[cfg(feature = "long")]
 mod upgrades;
 
-use failures::{faults, full_disk, restarts, rollbacks, termination};
+use failures::{failover, faults, full_disk, restarts, rollbacks, termination};
 use members::{addresses, joining, leadership, membership};
 use recovery::{backups, identity, initial_states, snapshot_transfer, unsafe_recovery};
-use requests::{batching, encodings, reads, sessions, writes};
+use requests::{batching, distance, encodings, reads, sessions, writes};
 use services::{disk, disk_recovery, events, slow_apply};
 use state_machines::{machines, placement};
 
@@ -91,6 +91,17 @@ tests::on_every_engine! { tests::mount:
         read_of_unreached_index_times_out,
         partitioned_node_serves_stale_reads_until_max_lag,
         partitioned_leader_serves_lease_reads needs Leader,
+    }
+    distance {
+        overlapping_writes_wait_for_no_earlier_round_trip needs Leader,
+        overlapping_reads_wait_for_no_earlier_round_trip,
+        entries_beside_reads_are_sent_once needs Leader,
+        writers_on_all_members_with_round_trip_above_heartbeat_succeed,
+    }
+    failover {
+        leader_reported_down_is_replaced_without_timeout needs Leader,
+        silent_leader_is_replaced_just_after_minimum_timeout needs Leader,
+        reset_links_and_minority_of_false_reports_cause_no_election needs Leader,
     }
     membership {
         cluster_under_load_grows_to_five_and_shrinks_back needs MembershipChange,

@@ -21,12 +21,8 @@ fn stalled<E: Engine>(config: NodeConfig) -> (Trio<E>, u64) {
     (trio, at)
 }
 
-fn running_ahead() -> NodeConfig {
-    NodeConfig::default().apply_ahead_bytes_max(1 << 20)
-}
-
-pub(crate) fn apply_by_default_waits_for_local_disk<E: Engine>() {
-    let (mut trio, at) = stalled::<E>(NodeConfig::default());
+pub(crate) fn apply_ahead_disabled_waits_for_local_disk<E: Engine>() {
+    let (mut trio, at) = stalled::<E>(NodeConfig::default().apply_ahead_bytes_max(0));
     assert!(!trio.is_answered(2) && !trio.applied(at).contains(&2), "{}", E::NAME);
     trio.resume_disks();
     trio.advance(MOMENT);
@@ -34,7 +30,7 @@ pub(crate) fn apply_by_default_waits_for_local_disk<E: Engine>() {
 }
 
 pub(crate) fn apply_ahead_with_stalled_disk_responds<E: Engine>() {
-    let (mut trio, at) = stalled::<E>(running_ahead());
+    let (mut trio, at) = stalled::<E>(NodeConfig::default());
     assert!(trio.is_answered(2), "{}", E::NAME);
     // The restarted node loses its unwritten entries, and receives them again from its peers.
     let disk = trio.disk(at).clone();
@@ -48,7 +44,7 @@ pub(crate) fn apply_ahead_with_stalled_disk_responds<E: Engine>() {
 
 /// At each snapshot, [`Trio`] checks that the durable log contains the snapshot's last entry.
 pub(crate) fn snapshot_with_apply_ahead_waits_for_disk<E: Engine>() {
-    let (mut trio, at) = stalled::<E>(running_ahead().snapshot_every_entries(1));
+    let (mut trio, at) = stalled::<E>(NodeConfig::default().snapshot_every_entries(1));
     assert!(trio.is_answered(2), "{}", E::NAME);
     trio.propose(at, 3);
     trio.advance(MOMENT);

@@ -33,7 +33,7 @@ tests::on_every_engine! { tests::mount:
         shared_address_is_logged_for_one_member_only needs MembershipChange,
     }
     apply_ahead {
-        apply_by_default_waits_for_local_disk,
+        apply_ahead_disabled_waits_for_local_disk,
         apply_ahead_with_stalled_disk_responds,
         snapshot_with_apply_ahead_waits_for_disk,
     }

@@ -179,14 +179,15 @@ mod tests {
     }
 
     #[test]
-    fn next_round_is_due_only_after_previous_round() {
+    fn next_round_is_due_while_previous_round_is_in_flight() {
         let mut reads = ReadQueue::default();
         assert!(!reads.is_round_due());
         reads.push(ReadId(1), Index(1));
         assert!(reads.is_round_due());
         reads.was_asked(reads.newest());
+        assert!(!reads.is_round_due());
         reads.push(ReadId(2), Index(1));
-        assert!(!reads.is_round_due(), "a round is in flight");
+        assert!(reads.is_round_due());
         assert_eq!(completed_reads(&mut reads, 1, 1), [(1, 1)]);
         assert!(reads.is_round_due());
         reads.was_asked(ReadRound(0));

@@ -42,7 +42,7 @@ impl Window {
         self.frames.len() >= limits.inflight_frames_max || self.bytes >= limits.inflight_bytes_max
     }
 
-    /// Records a sent frame with the entries `first ..= last`.
+    /// Records a sent frame with the entries `first ..= last`, which must follow the entries of all frames in flight.
     pub fn push(&mut self, first: Index, last: Index, bytes: usize) {
         self.frames.push_back(InFlight { first, last, bytes });
         self.bytes += bytes;
@@ -58,22 +58,18 @@ impl Window {
         }
     }
 
-    /// Frees the frames for which `has_arrived` returns `true`. Other frames stay in flight, even if a later frame has arrived.
+    /// Frees the frames that lie within `first ..= last`. Earlier frames stay in flight.
+    pub fn free_range(&mut self, first: Index, last: Index) {
+        let start = self.frames.partition_point(|frame| frame.first < first);
+        let end = self.frames.partition_point(|frame| frame.last <= last).max(start);
+        self.bytes -= self.frames.drain(start..end).map(|frame| frame.bytes).sum::<usize>();
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `free_range`, which does not visit every frame")]
     pub fn free_where(&mut self, has_arrived: impl Fn(&InFlight) -> bool) {
-        // Most frames arrive in order.
-        while let Some(frame) = self.frames.front().filter(|frame| has_arrived(frame)) {
-            self.bytes -= frame.bytes;
-            self.frames.pop_front();
-        }
-        if self.frames.len() < 2 {
-            return;
-        }
-        let bytes = &mut self.bytes;
-        self.frames.retain(|frame| {
-            let arrived = has_arrived(frame);
-            *bytes -= if arrived { frame.bytes } else { 0 };
-            !arrived
-        });
+        self.frames.retain(|frame| !has_arrived(frame));
+        self.bytes = self.frames.iter().map(|frame| frame.bytes).sum();
     }
 
     /// Treats all frames in flight as lost. Returns the first index of the oldest frame, if any.

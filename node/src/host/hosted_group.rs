@@ -114,7 +114,7 @@ impl HostedGroup {
             self.find_record(replica, now);
         }
         if self.has_published || self.leader_position.is_some() {
-            self.report_host_heartbeats(replica);
+            self.report_host_heartbeats(replica, now);
         }
         let mut is_woken = notices.has(Notices::WAKE);
         is_woken &= !mutated("host/leader-not-woken");

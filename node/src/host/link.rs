@@ -111,6 +111,8 @@ pub(crate) struct Link {
     pub(crate) state: LinkState,
     /// The time at which an echo last showed that host heartbeats pass in both directions. `None` once that has timed out.
     pub(crate) echoed_at: Option<Time>,
+    /// Whether the peer's process has ended since its last host heartbeat.
+    pub(crate) is_down: bool,
 }
 
 /// A set of quiescence records, with an incrementally updated digest.
@@ -228,6 +230,7 @@ impl Link {
     fn handle_heartbeat(&mut self, now: Time, heartbeat: HostHeartbeat, out: &mut Vec<LinkAction>) {
         // A full resync ends before the next host heartbeat, unless its end was lost.
         (self.received, self.received_at, self.not_resynced) = (heartbeat.number, now, None);
+        self.is_down = false;
         let had_timed_out = self.state == LinkState::TimedOut;
         let mut is_confirmed = heartbeat.digest == self.followed.digest;
         is_confirmed |= mutated("host/heartbeat-digest-ignored");
@@ -262,6 +265,12 @@ impl Link {
         if resyncs || had_timed_out {
             out.push(LinkAction::Send(self.next_heartbeat()));
         }
+    }
+
+    /// Records that the peer's process has ended, so that its host heartbeats time out at once.
+    pub(crate) fn record_down(&mut self, out: &mut Vec<LinkAction>) {
+        self.is_down = true;
+        self.set_state(LinkState::TimedOut, out);
     }
 
     /// Checks the link's timeouts. `timeout` is `election_timeout_min`.

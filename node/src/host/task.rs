@@ -147,7 +147,7 @@ impl Task {
                 TransportEvent::Connected(peer) | TransportEvent::Unreachable(peer) => {
                     self.report_connection(*peer, &arrival, &mailboxes);
                 }
-                TransportEvent::Down(_) => self.deliver_to_other_groups(&arrival, &mailboxes),
+                TransportEvent::Down(peer) => self.report_down(*peer, &mailboxes),
                 TransportEvent::Refused { reason, .. } => state.warn(reason),
                 _ => {}
             }
@@ -181,6 +181,15 @@ impl Task {
         if is_lost || !has_host_heartbeats || is_confirmed {
             self.deliver_to_other_groups(arrival, mailboxes);
         }
+    }
+
+    /// Reports to the groups other than 0 that the process of `node` has ended. Quiescent groups learn it from the link, in batches.
+    fn report_down(&mut self, node: NodeId, mailboxes: &Mailboxes) {
+        if let Some(peer) = lock(&self.state.shared.peers).by_node.get_mut(&node) {
+            peer.link.record_down(&mut self.actions);
+        }
+        self.execute_link_actions(node, mailboxes);
+        self.deliver_to_other_groups(&TransportEvent::Down(node), mailboxes);
     }
 
     /// Delivers an event to all groups other than 0.

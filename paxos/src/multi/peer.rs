@@ -25,7 +25,9 @@ pub(super) struct Peer {
     pub(super) loading: bool,
     /// Flow control for the frames in flight.
     pub(super) window: Window,
-    /// True if entries were in flight when the last heartbeat was sent, and nothing has been acknowledged since.
+    /// The first slot of the oldest frame in flight at the last heartbeat.
+    oldest_at_heartbeat: Option<Index>,
+    /// True if the oldest frame in flight was unacknowledged at the last 2 heartbeats.
     stalled: bool,
     /// True while the peer is unreachable. No entries are sent until the peer responds to a heartbeat.
     paused: bool,
@@ -67,6 +69,7 @@ impl Peer {
             next,
             loading: false,
             window: Window::default(),
+            oldest_at_heartbeat: None,
             stalled: false,
             paused: false,
             commit: Index::ZERO,
@@ -118,9 +121,8 @@ impl Peer {
             first = commit.next();
         }
         self.acked.insert(first.max(commit.next()), last);
-        self.stalled = false;
-        let open = self.commit.next();
-        self.window.free_where(|frame| frame.first.max(open) >= first && frame.last <= last);
+        // The peer does not acknowledge the slots of a frame that it knows to be chosen.
+        self.window.free_range(if first <= self.commit.next() { Index::ZERO } else { first }, last);
     }
 
     /// Records the peer's commit index. Slots up to that index need no acknowledgement.
@@ -131,7 +133,7 @@ impl Peer {
         if commit > self.commit {
             self.commit = commit;
             self.next = self.next.max(commit.next());
-            self.window.free_where(|frame| frame.last <= commit);
+            self.window.free_upto(commit);
         }
     }
 
@@ -140,15 +142,22 @@ impl Peer {
         (self.past == PastEntries::Reported).then_some(self.commit.next())
     }
 
-    /// Records that a heartbeat is being sent. The entries in flight should be acknowledged before the heartbeat response.
+    /// Records that a periodic heartbeat is being sent.
     pub(super) fn expect_response(&mut self) {
-        self.stalled = !self.window.is_empty();
+        let oldest = self.oldest_in_flight();
+        self.stalled = oldest.is_some() && oldest == self.oldest_at_heartbeat;
+        self.oldest_at_heartbeat = oldest;
     }
 
-    /// Handles a heartbeat response. The peer is reachable, so if nothing was acknowledged since the heartbeat, the entries in flight are lost.
+    fn oldest_in_flight(&self) -> Option<Index> {
+        self.window.frames().next().map(|frame| frame.first)
+    }
+
+    /// Handles a heartbeat response. The peer is reachable, so a frame that is unacknowledged for a whole heartbeat interval counts as lost.
+    /// A younger frame may wait for the peer's disk, or the response may belong to a read round that began before the frame was sent.
     pub(super) fn on_heartbeat_response(&mut self) {
         self.paused = false;
-        if self.stalled {
+        if self.stalled && self.oldest_in_flight() == self.oldest_at_heartbeat {
             self.rewind();
         }
     }
@@ -161,7 +170,7 @@ impl Peer {
 
     fn rewind(&mut self) {
         self.next = self.window.lose_all().map_or(self.next, |first| first.min(self.next));
-        self.stalled = false;
+        (self.oldest_at_heartbeat, self.stalled) = (None, false);
     }
 
     /// Returns true if the peer was removed, and either knows that or has had `timeout` to learn it.

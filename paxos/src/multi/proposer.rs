@@ -255,7 +255,7 @@ impl MultiPaxos {
         }
     }
 
-    /// Handles a heartbeat response. Entries that were sent before the heartbeat have arrived by now, or are lost.
+    /// Handles a heartbeat response, which may show that entries in flight are lost.
     pub(super) fn on_heartbeat_response(&mut self, from: NodeId, ballot: Generation, remembered: Index) {
         if self.leads(ballot)
             && let Some(peer) = self.peer_mut(from)

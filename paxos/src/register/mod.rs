@@ -158,7 +158,7 @@ impl Registers {
             last_read_id,
             timeouts,
             now,
-            backoff: BallotBackoff::new(timeouts.retry_after),
+            backoff: BallotBackoff::new(timeouts.retry_after, timeouts.deadline / 4),
             prng,
         })
     }

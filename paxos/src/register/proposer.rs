@@ -310,7 +310,7 @@ impl Registers {
         let Some(task) = self.tasks.get_mut(key) else { return };
         (task.stage, task.due, task.is_preempted) = (Stage::Idle, self.now, false);
         if let Some(ballot_started_at) = task.ballot_started_at.take() {
-            self.backoff.record_latency(self.now.since(ballot_started_at));
+            self.backoff.record_success(self.now.since(ballot_started_at));
         }
         if !task.requests.is_empty() {
             let request = task.requests.remove(0);

@@ -237,7 +237,7 @@ impl Paxos {
             Body::Chosen { won } => self.on_chosen(from, ballot, won, effects),
             Body::Poll { round } => self.on_poll(from, round, effects),
             Body::Polled { round, last, commit } => {
-                self.on_polled(from, round, last, effects);
+                self.on_polled(from, round, last);
                 self.on_peer_commit(from, commit, effects);
             }
             Body::Status { commit } => self.on_peer_commit(from, commit, effects),

@@ -116,7 +116,7 @@ impl Paxos {
             return;
         }
         let slot = self.commit.next();
-        self.timers.retry = self.timers.now + self.timers.timing.heartbeat;
+        self.timers.schedule_retry();
         match self.held_ballot {
             Some(HeldBallot { ballot, free_from }) if slot >= free_from => {
                 let value = self.own_value();
@@ -348,7 +348,7 @@ impl Paxos {
 
     /// Retransmits the messages of the current attempt.
     pub(super) fn repeat_messages(&mut self, effects: &mut Effects<Message>) {
-        self.timers.retry = self.timers.now + self.timers.timing.heartbeat;
+        self.timers.schedule_retry();
         match self.attempt.as_ref().map(|attempt| &attempt.stage) {
             Some(Stage::Preparing(_)) => self.ask_for_promises(effects),
             Some(Stage::Fetching(_)) => self.fetch(effects),

@@ -6,6 +6,7 @@
 //! reported slots may still be open. Their proposer or the reader then finishes them first, because another read may see their values as
 //! chosen (CASSANDRA-12126).
 
+use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
 
 use consensus_api::mutation::mutated;
@@ -14,7 +15,8 @@ use consensus_api::{After, Effects, Index, NodeId, ReadId, Refusal, Time, Unhash
 use super::{Body, Message, Paxos, PollRound};
 use crate::quorum::Phase;
 
-/// The pending reads of one member. A *poll* is one round of quorum read requests, shared by a batch of reads.
+/// The pending reads of one member. A *poll* is one round of quorum read requests. Polls overlap, so a read does not wait for the round
+/// trip of an earlier read.
 #[derive(Clone, Hash, Debug)]
 pub(super) struct Reads {
     /// Number of polls started so far.
@@ -22,17 +24,17 @@ pub(super) struct Reads {
     /// The offset of all poll ids. It is random for each incarnation, so that a response to an earlier incarnation's poll does not count
     /// (tsoracle #224).
     base: PollOffset,
-    polling: Option<Poll>,
-    /// Reads that wait for the next poll, with their arrival times.
-    queued: Vec<(ReadId, UnhashedTime)>,
+    /// The polls in flight, oldest first. Their numbers are consecutive, and end at `polls`.
+    polling: VecDeque<Poll>,
     /// Reads that wait until the commit index reaches their slot.
     waiting: Vec<(Index, ReadId, UnhashedTime)>,
 }
 
-/// A poll in flight: its reads, the voters that have responded, and the highest slot reported.
+/// A poll in flight: its read with the arrival time, the voters that have responded, and the highest slot reported.
 #[derive(Clone, Hash, Debug)]
 struct Poll {
-    reads: Vec<(ReadId, UnhashedTime)>,
+    read: ReadId,
+    since: UnhashedTime,
     responders: Vec<NodeId>,
     last: Index,
 }
@@ -47,7 +49,7 @@ impl Hash for PollOffset {
 
 impl Reads {
     pub(super) fn new(base: u64) -> Self {
-        Self { polls: 0, base: PollOffset(base), polling: None, queued: Vec::new(), waiting: Vec::new() }
+        Self { polls: 0, base: PollOffset(base), polling: VecDeque::new(), waiting: Vec::new() }
     }
 
     /// Returns the highest slot that a read waits for.
@@ -56,7 +58,7 @@ impl Reads {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.polling.is_none() && self.queued.is_empty() && self.waiting.is_empty()
+        self.polling.is_empty() && self.waiting.is_empty()
     }
 
     const fn round(&self) -> PollRound {
@@ -65,35 +67,24 @@ impl Reads {
 
     /// Returns the arrival time of the oldest pending read.
     fn oldest(&self) -> Option<Time> {
-        let polling = self.polling.iter().flat_map(|poll| &poll.reads);
-        let unconfirmed = polling.chain(&self.queued).map(|(_, since)| since.0);
-        unconfirmed.chain(self.waiting.iter().map(|(.., since)| since.0)).min()
+        let polled = self.polling.front().map(|poll| poll.since.0);
+        polled.into_iter().chain(self.waiting.iter().map(|(.., since)| since.0)).min()
     }
 }
 
 impl Paxos {
-    /// Queues a linearizable read.
-    pub(super) fn on_read(&mut self, id: ReadId, effects: &mut Effects<Message>) {
-        self.reads.queued.push((id, UnhashedTime(self.timers.now)));
-        self.begin_poll(effects);
-    }
-
-    /// Starts a poll for the queued reads, unless a poll is in flight. Reads that arrive during a poll share the next poll.
-    fn begin_poll(&mut self, effects: &mut Effects<Message>) {
-        if self.reads.polling.is_some() || self.reads.queued.is_empty() {
-            return;
-        }
-        let last = self.log.last().max(self.commit);
+    /// Starts a poll for a linearizable read.
+    pub(super) fn on_read(&mut self, read: ReadId, effects: &mut Effects<Message>) {
+        let (since, last) = (UnhashedTime(self.timers.now), self.log.last().max(self.commit));
         self.reads.polls += 1;
-        let reads = std::mem::take(&mut self.reads.queued);
-        self.reads.polling = Some(Poll { reads, responders: vec![self.node], last });
+        self.reads.polling.push_back(Poll { read, since, responders: vec![self.node], last });
         self.poll_again(effects);
-        self.count_responses(effects);
+        self.count_responses();
     }
 
-    /// Sends the current poll to the voters that have not responded.
+    /// Sends the newest poll to the voters that have not responded. A response counts for the earlier polls too.
     pub(super) fn poll_again(&mut self, effects: &mut Effects<Message>) {
-        let Some(poll) = &self.reads.polling else { return };
+        let Some(poll) = self.reads.polling.back() else { return };
         let message = self.message(super::NO_BALLOT, Body::Poll { round: self.reads.round() });
         for voter in self.other_voters().filter(|voter| !poll.responders.contains(voter)) {
             effects.send(voter, After::Now, message);
@@ -108,41 +99,37 @@ impl Paxos {
         effects.send(from, After::Now, self.message(super::NO_BALLOT, body));
     }
 
-    pub(super) fn on_polled(
-        &mut self,
-        from: NodeId,
-        round: PollRound,
-        last: Index,
-        effects: &mut Effects<Message>,
-    ) {
-        if round != self.reads.round() {
-            return; // for an earlier poll or an earlier incarnation
-        }
-        let Some(poll) = &mut self.reads.polling else { return };
-        if !poll.responders.contains(&from) {
+    /// Counts a response for the poll `round`, and for all earlier polls in flight.
+    pub(super) fn on_polled(&mut self, from: NodeId, round: PollRound, last: Index) {
+        // This number is huge for a poll of an earlier incarnation.
+        let newer_polls = usize::try_from(self.reads.round().0.wrapping_sub(round.0)).unwrap_or(usize::MAX);
+        let answered = self.reads.polling.len().saturating_sub(newer_polls);
+        let polls = self.reads.polling.range_mut(..answered).rev();
+        for poll in polls.take_while(|poll| !poll.responders.contains(&from)) {
             poll.responders.push(from);
             if !mutated("paxos/single-read-of-what-is-known") {
                 poll.last = poll.last.max(last);
             }
         }
-        self.count_responses(effects);
+        self.count_responses();
     }
 
-    fn count_responses(&mut self, effects: &mut Effects<Message>) {
-        let Some(poll) = &self.reads.polling else { return };
-        let responders = |voter| poll.responders.contains(&voter);
-        // Always require a majority too: a minority that was misconfigured with smaller quorums could miss what the other members decide.
-        if !self.quorums.holds(Phase::One, &self.membership, responders)
-            || !self.membership.quorum_holds(responders)
-        {
-            return;
+    /// Ends the polls to which a quorum has responded.
+    fn count_responses(&mut self) {
+        while let Some(&Poll { read, since, ref responders, last }) = self.reads.polling.front() {
+            let responders = |voter| responders.contains(&voter);
+            // Always require a majority too: a minority that was misconfigured with smaller quorums could miss what the other members decide.
+            if !self.quorums.holds(Phase::One, &self.membership, responders)
+                || !self.membership.quorum_holds(responders)
+            {
+                return;
+            }
+            self.reads.polling.pop_front();
+            self.reads.waiting.push((last, read, since));
+            if last > self.commit {
+                self.timers.schedule_finish(true);
+            }
         }
-        let Some(Poll { reads, last, .. }) = self.reads.polling.take() else { return };
-        self.reads.waiting.extend(reads.into_iter().map(|(id, since)| (last, id, since)));
-        if last > self.commit {
-            self.timers.schedule_finish(true);
-        }
-        self.begin_poll(effects);
     }
 
     /// Completes the reads whose slots are committed.
@@ -164,8 +151,7 @@ impl Paxos {
             return;
         }
         let reads = &mut self.reads;
-        let polled = reads.polling.take().map(|poll| poll.reads).unwrap_or_default();
-        let unconfirmed = polled.into_iter().chain(reads.queued.drain(..)).map(|(id, _)| id);
+        let unconfirmed = reads.polling.drain(..).map(|poll| poll.read);
         let waiting = reads.waiting.drain(..).map(|(_, id, _)| id);
         effects.reads.extend(unconfirmed.chain(waiting).map(|id| (id, Err(Refusal::NotLeader))));
     }

@@ -29,7 +29,8 @@ pub(super) struct Timers {
 
 impl Timers {
     pub(super) fn new(timing: Timing, now: Time, seed: u64, node: NodeId) -> Self {
-        let (backoff, prng) = (BallotBackoff::new(timing.heartbeat), Prng::of(seed, node));
+        let (backoff, prng) =
+            (BallotBackoff::new(timing.heartbeat, timing.election_timeout_max), Prng::of(seed, node));
         Self {
             timing,
             now,
@@ -47,6 +48,11 @@ impl Timers {
         self.prng.roll()
     }
 
+    /// Schedules the next retransmission of the current attempt's messages.
+    pub(super) fn schedule_retry(&mut self) {
+        self.retry = self.now + self.backoff.retry_interval();
+    }
+
     /// Records that this member starts phase 1 with a new ballot.
     pub(super) fn begin_ballot(&mut self) {
         self.begun = Some(self.now);
@@ -55,7 +61,7 @@ impl Timers {
     /// Records that this member's ballot got a value chosen, and ends the backoff.
     pub(super) fn record_success(&mut self) {
         if let Some(begun) = self.begun.take() {
-            self.backoff.record_latency(self.now.since(begun));
+            self.backoff.record_success(self.now.since(begun));
         }
         self.not_before = self.now;
     }

@@ -89,29 +89,12 @@ fn deposed_leader_rejects_pending_reads() {
     assert_eq!(cluster.answer(1, 1), Some(Err(Refusal::NotLeader)));
 }
 
-/// Under write load, read rounds are piggybacked on appends and their acknowledgements.
 #[test]
-fn reads_under_write_load_send_no_heartbeats() {
-    let mut cluster = Cluster::led(3);
-    let mut heartbeats = 0;
-    cluster.propose(1);
-    for read in 1..=100 {
-        cluster.read(1, read);
-        cluster.propose(1);
-        heartbeats += cluster.turn().iter().filter(|packet| is_heartbeat(packet)).count();
-    }
-    assert_eq!(heartbeats, 0);
-    cluster.settle();
-    assert!((1..=100).all(|read| matches!(cluster.answer(1, read), Some(Ok(_)))));
-}
-
-/// A read that waits to be piggybacked gets its own round once no more entries are sent.
-#[test]
-fn read_completes_without_further_appends_or_timer() {
+fn read_with_entries_in_flight_starts_own_round() {
     let mut cluster = Cluster::led(3);
     cluster.propose(1);
     cluster.read(1, 1);
-    assert!(cluster.packets.iter().all(|packet| !is_heartbeat(packet)), "entries are in flight");
-    cluster.settle();
-    assert_eq!(cluster.answer(1, 1), Some(Ok(1)), "no clock moved");
+    cluster.deliver_only(is_heartbeat);
+    cluster.deliver_only(is_heartbeat_response);
+    assert_eq!(cluster.answer(1, 1), Some(Ok(1)));
 }

@@ -141,6 +141,10 @@ impl Sockets {
         if found == Connection::Closed || matches!(previous, Connection::Open(_)) {
             self.push_event(from, TransportEvent::Unreachable(to));
         }
+        if matches!(previous, Connection::Open(_)) && !self.ports.contains_key(&to) && !self.is_cut(from, to)
+        {
+            self.push_event(from, TransportEvent::Down(to));
+        }
         if found != Connection::Closed {
             self.push_event(from, TransportEvent::Connected(to));
         }

@@ -41,6 +41,16 @@ async fn restarted_peer_reconnects() {
 }
 
 #[tokio::test]
+async fn ended_peer_is_reported_down_once() {
+    let (mut a, b) = Member::connected_pair(config()).await;
+    drop(b);
+    a.until(&TransportEvent::Unreachable(NodeId(2))).await;
+    a.until(&TransportEvent::Down(NodeId(2))).await;
+    let later = a.events_within(Duration::from_millis(100)).await;
+    assert!(!later.contains(&TransportEvent::Down(NodeId(2))), "{later:?}");
+}
+
+#[tokio::test]
 async fn starting_peer_is_dialled_without_backoff() {
     let day = Duration::from_secs(24 * 3600);
     let long_backoff = config().backoff_min(day).backoff_max(day);

@@ -74,6 +74,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.engine.hear_pulse(member, at);
     }
 
+    /// Reports that the process of `member` has ended. See [`Engine::record_down`].
+    pub fn record_down(&mut self, now: Time, member: NodeId) {
+        self.engine.record_down(now, member);
+    }
+
     /// Returns the frame head of this leader's heartbeat for the member `to`.
     pub fn heartbeat(&self, to: NodeId) -> Option<Bytes> {
         let message = PeerMessage::Engine(self.engine.heartbeat(to)?);

@@ -49,7 +49,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 self.members.peers.records.peer_unreachable(peer);
                 self.step(Event::Unreachable(peer));
             }
-            TransportEvent::Down(peer) => self.engine.record_down(now, peer),
+            TransportEvent::Down(peer) => self.record_down(now, peer),
             TransportEvent::Refused { reason, .. } => self.cx.warn(reason),
             _ => {}
         }

@@ -60,7 +60,7 @@ impl HostedGroup {
 
     /// Reports the latest host heartbeats of the followers or of the leader to the engine.
     #[cold]
-    pub(super) fn report_host_heartbeats<E: Engine, P, R>(&self, replica: &mut Replica<E, P, R>) {
+    pub(super) fn report_host_heartbeats<E: Engine, P, R>(&self, replica: &mut Replica<E, P, R>, now: Time) {
         let peers = lock(&self.shared().peers);
         if self.has_published {
             for (node, peer) in &peers.by_node {
@@ -75,6 +75,9 @@ impl HostedGroup {
             && let Some(link) = peers.link(leader_position.generation.node)
         {
             replica.record_host_heartbeat(leader_position.generation.node, link.confirmed_at);
+            if link.is_down {
+                replica.record_down(now, leader_position.generation.node);
+            }
         }
     }
 

@@ -112,11 +112,9 @@ fn values_between_holes_are_kept() {
     cluster.campaign(1);
     cluster.settle_without(&[3]);
     assert_eq!(cluster.commit(1), 201);
-    let mut proposed = Vec::new();
-    while proposed.is_empty() {
-        cluster.pass(timing().heartbeat);
-        proposed = proposed_to_3(&mut cluster);
-    }
+    cluster.step(1, consensus_api::Event::Unreachable(consensus_api::NodeId(3)));
+    cluster.pass(timing().heartbeat);
+    let proposed = proposed_to_3(&mut cluster);
     assert_eq!(slots(&proposed), [(1, 99, true), (100, 100, false), (101, 199, true), (200, 201, false)]);
     for id in 1..=3 {
         assert_eq!(cluster.shape(id), format!("{0}C{0}Cn", "n".repeat(99)), "node {id}");

@@ -98,17 +98,19 @@ fn partitioned_member_rejects_read() {
     assert_eq!(cluster.commit(2), 2);
 }
 
-/// One poll serves all waiting reads.
 #[test]
-fn concurrent_reads_share_one_poll() {
+fn poll_response_counts_for_earlier_reads_only() {
     let mut cluster = Cluster::connected(3);
-    (1..=50).for_each(|read| cluster.read(1, read));
-    assert_eq!(cluster.packets.iter().filter(|packet| is_poll(packet)).count(), 2);
-    cluster.deliver_only(is_poll);
+    (1..49).for_each(|read| cluster.read(1, read));
+    cluster.drop_all();
+    cluster.read(1, 49);
+    assert_eq!(cluster.deliver_only(is_poll).len(), 2);
+    cluster.read(1, 50);
     cluster.deliver_only(is_polled);
-    assert_eq!(cluster.packets.iter().filter(|packet| is_poll(packet)).count(), 2);
+    assert!((1..50).all(|read| cluster.answer(1, read) == Some(Ok(0))));
+    assert_eq!(cluster.answer(1, 50), None);
     cluster.settle();
-    assert!((1..=50).all(|read| cluster.answer(1, read) == Some(Ok(0))));
+    assert_eq!(cluster.answer(1, 50), Some(Ok(0)));
 }
 
 /// A single member is a quorum.

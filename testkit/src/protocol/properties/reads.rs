@@ -30,19 +30,19 @@ pub fn lease_read_without_leases_asks_a_quorum<S: Subject>() {
     assert_eq!(cluster.lease_read(2, 2), Some(Err(Refusal::NotLeader)));
 }
 
-/// Checks that one heartbeat round confirms all reads that queued before the round began.
+/// Checks that a heartbeat round confirms all reads that began before the round, also if their own rounds are lost, and no later read.
 pub fn reads_share_rounds<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
-    (1..=50).for_each(|read| cluster.read(1, read));
-    let first = cluster.deliver_only(is::<S>(Kind::Heartbeat));
-    assert_eq!(first.len(), 2, "the first read starts a round; the others gather");
+    (1..50).for_each(|read| cluster.read(1, read));
+    cluster.drop_all();
+    cluster.fire(1);
+    cluster.deliver_only(is::<S>(Kind::Heartbeat));
+    cluster.read(1, 50);
     cluster.deliver_only(is::<S>(Kind::Heard));
-    assert_eq!((cluster.answer(1, 1), cluster.answer(1, 2)), (Some(Ok(1)), None));
-    let second = cluster.deliver_only(is::<S>(Kind::Heartbeat));
-    assert_eq!(second.len(), 2);
-    cluster.deliver_only(is::<S>(Kind::Heard));
-    assert!((1..=50).all(|read| cluster.answer(1, read) == Some(Ok(1))));
-    assert!(cluster.packets.is_empty());
+    assert!((1..50).all(|read| cluster.answer(1, read) == Some(Ok(1))));
+    assert_eq!(cluster.answer(1, 50), None);
+    cluster.settle();
+    assert_eq!(cluster.answer(1, 50), Some(Ok(1)));
 }
 
 /// Checks that a read on a new leader waits until the leader's first entry is committed. Until then the leader does not know the commit
