@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use quorate::config::ApplyOn;
 use quorate::engine::Engine;
 use quorate::local::{LocalNetwork, MemoryLog};
 use quorate::storage::Identity;
@@ -79,6 +80,9 @@ impl DistantCluster {
     pub(crate) async fn start<E: Engine>(members: u64, round_trip: Duration, options: E::Options) -> Self {
         let (network, clock, delay) = (LocalNetwork::new(), VirtualClock::begin(), round_trip / 2);
         let ports: Vec<Arc<Mutex<Port>>> = (0..members).map(|_| Arc::default()).collect();
+        // Virtual time would advance while the runtime waits for a thread.
+        let config =
+            NodeConfig::default().apply_on(Some(ApplyOn::Inline)).request_timeout(Duration::from_secs(30));
         let start = |(id, port): (u64, &Arc<Mutex<Port>>)| {
             let timer = Box::pin(sleep_until(Instant::now()));
             Node::builder("ledger", id, 1..=members, Ledger::default())
@@ -86,7 +90,7 @@ impl DistantCluster {
                 .transport(Distant { inner: network.transport(id), delay, port: port.clone(), timer })
                 .engine::<E>()
                 .engine_options(options.clone())
-                .config(NodeConfig::default().request_deadline(Duration::from_secs(30)))
+                .config(config.clone())
                 .clock(clock.clone())
                 .start()
                 .unwrap()
