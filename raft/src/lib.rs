@@ -30,7 +30,7 @@
 //! A new leader therefore begins with a no-op entry, which commits all earlier entries.
 //!
 //! *Reads.* A read takes the commit index as its *read index*, and waits until a quorum has responded to a message sent after the read
-//! began. A single round of messages confirms all pending reads, and is piggybacked on appends where possible. With the optional *leader
+//! began. A round of messages confirms all reads that began before the round, and rounds overlap. With the optional *leader
 //! lease*, a lease read completes immediately while a quorum that responded recently still rejects other candidates.
 //!
 //! *Crashes.* Term and vote are written as a single record. A vote, an acknowledgement or a vote request is sent only once the state that it
