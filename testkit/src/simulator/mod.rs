@@ -343,6 +343,7 @@ fn draw_config(faults: &Faults, random: &mut Random) -> NodeConfig {
         .keep_bytes_max(faults.keep_bytes_max)
         .request_timeout(Duration::from_millis(either(2_500, 5_000) as u64))
         .membership_timeout(admin_requests::MEMBERSHIP_TIMEOUT)
+        .inflight_frames_max(either(4, 4096))
         .inflight_frame_bytes_max(either(512, 1 << 20))
 }
 
