@@ -8,7 +8,7 @@ use crate::tokens::{contains, inside, is, sequences};
 use crate::tree::{Source, files, packages};
 
 /// For each package: its name, its allowed workspace dependencies, and its additional allowed dev-dependencies.
-const ALLOWED: [(&str, &[&str], &[&str]); 17] = [
+const ALLOWED: [(&str, &[&str], &[&str]); 18] = [
     ("quorate-consensus-api", &[], &["quorate-testkit"]),
     ("quorate-raft", &["quorate-consensus-api"], &["quorate-testkit"]),
     ("quorate-paxos", &["quorate-consensus-api"], &["quorate-testkit"]),
@@ -39,6 +39,7 @@ const ALLOWED: [(&str, &[&str], &[&str]); 17] = [
         &["quorate-consensus-api", "quorate-node", "quorate-partitions"],
         &["quorate", "quorate-storage-file", "quorate-testkit"],
     ),
+    ("quorate-load", &[], &[]),
     ("quorate-status-page", &["quorate-consensus-api", "quorate-node"], &[]),
     ("quorate-testkit", &["quorate-consensus-api", "quorate-node"], &[]),
     (

@@ -1,0 +1,83 @@
+//! [`Ladder`]: chooses the rates of a [`Series`] of open-loop runs.
+
+use std::iter::successors;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Step, milliseconds};
+
+/// The steps that were measured for one system or one kind of request.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Series {
+    /// The name in tables and plots.
+    pub name: String,
+    /// The steps, in the order in which they ran.
+    pub steps: Vec<Step>,
+}
+
+impl Series {
+    /// Creates a series without steps.
+    pub fn new(name: impl Into<String>) -> Self {
+        Self { name: name.into(), steps: Vec::new() }
+    }
+
+    /// Returns the step with the highest rate that succeeded with a p99 latency of at most `bound`.
+    pub fn highest_within(&self, bound: Duration) -> Option<&Step> {
+        self.steps.iter().filter(|step| step.is_within(bound)).max_by_key(|step| step.offered_per_second)
+    }
+
+    pub(crate) fn by_rate(&self) -> Vec<&Step> {
+        let mut steps: Vec<_> = self.steps.iter().collect();
+        steps.sort_by_key(|step| step.offered_per_second);
+        steps
+    }
+}
+
+/// A rising sequence of rates that ends at the knee: the first step that fails, or whose median exceeds the latency bound.
+///
+/// A p99 above the bound does not end the ladder, because a single stall can cause that at any rate.
+#[derive(Clone, Debug)]
+pub struct Ladder {
+    rates: Vec<u32>,
+    bound: Duration,
+    bisections: usize,
+}
+
+impl Ladder {
+    /// Creates a ladder of the given rates, in rising order and without bisections.
+    pub fn of(rates: impl IntoIterator<Item = u32>, bound: Duration) -> Self {
+        let mut rates: Vec<u32> = rates.into_iter().collect();
+        rates.sort_unstable();
+        rates.dedup();
+        Self { rates, bound, bisections: 0 }
+    }
+
+    /// Creates a ladder that doubles the rate from `first` up to `last`, followed by 2 bisections.
+    pub fn doubling(first: u32, last: u32, bound: Duration) -> Self {
+        let rates = successors(Some(first.max(1)), |rate| rate.checked_mul(2));
+        Self::of(rates.take_while(|rate| *rate < last).chain([last]), bound).bisections(2)
+    }
+
+    /// Sets the number of final steps that halve the gap between the highest rate within the bound and the next higher rate.
+    #[must_use]
+    pub fn bisections(self, bisections: usize) -> Self {
+        Self { bisections, ..self }
+    }
+
+    /// Returns the rate of the next step of `series`, or `None` if the series is complete.
+    ///
+    /// The caller runs the steps, so it can alternate between the series of several systems.
+    pub fn next_rate(&self, series: &Series) -> Option<u32> {
+        let is_knee = |step: &Step| step.failed || step.p50_ms > milliseconds(self.bound);
+        let knee = series.steps.iter().position(is_knee);
+        let rising = knee.map_or(usize::MAX, |knee| knee + 1).min(self.rates.len());
+        let Some(bisected) = series.steps.len().checked_sub(rising) else {
+            return self.rates.get(series.steps.len()).copied();
+        };
+        let low = series.highest_within(self.bound)?.offered_per_second;
+        let high =
+            series.steps.iter().map(|step| step.offered_per_second).filter(|rate| *rate > low).min()?;
+        (bisected < self.bisections && high - low > 1).then(|| low.midpoint(high))
+    }
+}

@@ -1,0 +1,93 @@
+//! [`Report`]: series as a table that is aligned as text, and valid as Markdown.
+
+use std::fmt;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Series, Step, milliseconds};
+
+const COLUMNS: [&str; 6] = ["offered/s", "achieved/s", "p50 ms", "p99 ms", "p99.9 ms", "max ms"];
+
+/// Series that were measured under the same conditions. `Display` prints the table and the summary.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Report {
+    /// The conditions, as the title of the plot.
+    pub title: String,
+    /// The bound on the p99 latency.
+    pub latency_bound_ms: f64,
+    /// The series.
+    pub series: Vec<Series>,
+}
+
+impl Report {
+    /// Creates a report whose summary has the highest rate of each series with a p99 latency of at most `bound`.
+    pub fn new(title: impl Into<String>, bound: Duration, series: Vec<Series>) -> Self {
+        Self { title: title.into(), latency_bound_ms: milliseconds(bound), series }
+    }
+
+    /// Returns the first 2 lines of the table.
+    pub fn header(&self) -> String {
+        let width = self.name_width();
+        let names = COLUMNS.map(|name| format!("{name:>10}")).join(" | ");
+        let rules = COLUMNS.map(|_| "-----------:").join("|");
+        format!("| {:width$} | {names} | result |\n|-{:-<width$}-|{rules}|--------|", "", "")
+    }
+
+    /// Returns the line of the table for a step of the series `name`.
+    pub fn row(&self, name: &str, step: &Step) -> String {
+        let latencies = [step.p50_ms, step.p99_ms, step.p999_ms, step.max_ms]
+            .map(|ms| if step.succeeded == 0 { format!("{:>10}", "-") } else { format!("{ms:>10.2}") });
+        let result = match step {
+            Step { errors: 1.., .. } => format!("failed: {} errors", step.errors),
+            Step { timeouts: 1.., .. } => format!("failed: {} timeouts", step.timeouts),
+            Step { failed: true, .. } => "failed: rate missed".to_owned(),
+            _ if step.is_within(self.bound()) => "ok".to_owned(),
+            _ => "p99 above the bound".to_owned(),
+        };
+        let (offered, achieved, width) =
+            (step.offered_per_second, step.achieved_per_second, self.name_width());
+        format!(
+            "| {name:width$} | {offered:>10} | {achieved:>10.0} | {} | {result:6} |",
+            latencies.join(" | ")
+        )
+    }
+
+    /// Returns a list with the highest rate within the bound, and the first error, of each series that has steps.
+    pub fn summary(&self) -> String {
+        let mut lines = vec![format!("Highest rate with a p99 of at most {} ms:", self.latency_bound_ms)];
+        for series in self.series.iter().filter(|series| !series.steps.is_empty()) {
+            let highest = series.highest_within(self.bound()).map_or("none".to_owned(), |step| {
+                let Step { offered_per_second: rate, p50_ms, p99_ms, .. } = step;
+                let is_last = series.steps.iter().all(|other| other.offered_per_second <= *rate);
+                let note = if is_last { "; no higher rate was measured" } else { "" };
+                format!("{rate}/s (p50 {p50_ms:.2} ms, p99 {p99_ms:.2} ms{note})")
+            });
+            let error = series.steps.iter().find_map(|step| step.first_error.as_ref());
+            let error = error.map(|error| format!("; first error: {error}")).unwrap_or_default();
+            lines.push(format!("* {}: {highest}{error}", series.name));
+        }
+        lines.join("\n")
+    }
+
+    fn bound(&self) -> Duration {
+        Duration::try_from_secs_f64(self.latency_bound_ms / 1e3).unwrap_or(Duration::MAX)
+    }
+
+    fn name_width(&self) -> usize {
+        self.series.iter().map(|series| series.name.chars().count()).max().unwrap_or(0)
+    }
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}", self.header())?;
+        for series in &self.series {
+            for step in series.by_rate() {
+                writeln!(f, "{}", self.row(&series.name, step))?;
+            }
+        }
+        write!(f, "\n{}", self.summary())
+    }
+}
