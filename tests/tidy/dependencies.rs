@@ -66,11 +66,12 @@ const ALLOWED: [(&str, &[&str], &[&str]); 18] = [
 ];
 
 /// Programs, tests and benchmarks. No crate builds on them, so they may depend on any workspace crate.
-const LEAVES: [&str; 13] = [
+const LEAVES: [&str; 14] = [
     "quorate-tests",
     "tidy",
     "xtask",
     "benches",
+    "quorate-network",
     "examples",
     "quorate-kv",
     "quorate-cli",
