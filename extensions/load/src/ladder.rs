@@ -34,9 +34,10 @@ impl Series {
     }
 }
 
-/// A rising sequence of rates that ends at the knee: the first step that fails, or whose median exceeds the latency bound.
+/// A rising sequence of rates that ends at the knee.
 ///
-/// A p99 above the bound does not end the ladder, because a single stall can cause that at any rate.
+/// The knee is the first step with an error, a timeout or a median above the latency bound, or the second of 2 consecutive steps that miss
+/// their rate. A high p99 or a single missed rate does not end the ladder, because one stall can cause these at any rate.
 #[derive(Clone, Debug)]
 pub struct Ladder {
     rates: Vec<u32>,
@@ -69,8 +70,11 @@ impl Ladder {
     ///
     /// The caller runs the steps, so it can alternate between the series of several systems.
     pub fn next_rate(&self, series: &Series) -> Option<u32> {
-        let is_knee = |step: &Step| step.failed || step.p50_ms > milliseconds(self.bound);
-        let knee = series.steps.iter().position(is_knee);
+        let mut has_previous_failed = false;
+        let knee = series.steps.iter().position(|step| {
+            let has_failed_twice = std::mem::replace(&mut has_previous_failed, step.failed) && step.failed;
+            has_failed_twice || step.errors + step.timeouts > 0 || step.p50_ms > milliseconds(self.bound)
+        });
         let rising = knee.map_or(usize::MAX, |knee| knee + 1).min(self.rates.len());
         let Some(bisected) = series.steps.len().checked_sub(rising) else {
             return self.rates.get(series.steps.len()).copied();

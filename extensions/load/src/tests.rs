@@ -134,6 +134,15 @@ fn ladder_continues_after_high_p99_and_ends_at_last_rate() {
 }
 
 #[test]
+fn ladder_ends_after_second_missed_rate() {
+    let (ladder, mut series) = (Ladder::of([100, 200, 400], ms(20)), Series::new("a"));
+    series.steps.push(step(100, 5.0, true));
+    assert_eq!(ladder.next_rate(&series), Some(200));
+    series.steps.push(step(200, 5.0, true));
+    assert_eq!(ladder.next_rate(&series), None);
+}
+
+#[test]
 fn report_marks_failed_steps_and_survives_json() {
     let steps = vec![step(100, 2.0, false), step(400, 3.0, true), step(200, 30.0, false)];
     let report = Report::new("title", ms(10), vec![Series { name: "a<b".to_owned(), steps }]);
