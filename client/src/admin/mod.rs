@@ -192,6 +192,24 @@ impl AdminClient {
         response.try_get_u64_le().map(Index).map_err(|error| invalid(error.into()))
     }
 
+    /// Sends a write that changes nothing, to measure or to probe the cluster. See [`Node::propose_noop`](node::Node::propose_noop).
+    ///
+    /// # Errors
+    /// The errors of [`Node::propose`](node::Node::propose); [`Error::Refused`] if this client may not administer. A member before version
+    /// 0.1.2 closes the connection, which gives [`Error::OutcomeUnknown`]. Any member does so if `padding` is far larger than a command.
+    pub async fn noop_write(&self, padding: Bytes) -> Result<(), Error> {
+        self.change(AdminCall::NoopWrite { padding }).await
+    }
+
+    /// Sends a linearizable read that runs no query, to measure or to probe the cluster. Every permission allows it.
+    ///
+    /// # Errors
+    /// The errors of [`Node::read`](node::Node::read). A member before version 0.1.2 closes the connection, which gives
+    /// [`Error::OutcomeUnknown`].
+    pub async fn noop_read(&self) -> Result<(), Error> {
+        self.send_call(AdminCall::NoopRead).await.map(drop)
+    }
+
     async fn change(&self, call: AdminCall) -> Result<(), Error> {
         self.send_call(call).await.map(drop)
     }

@@ -40,13 +40,19 @@ pub(crate) enum AdminCall {
     AwaitsBackup,
     /// Lists the groups of a host. Valid only on a connection to `NO_GROUP`.
     Groups,
+    /// Proposes a write that the state machine does not see.
+    NoopWrite {
+        padding: Bytes,
+    },
+    /// Runs a linearizable read without a query.
+    NoopRead,
 }
 
 impl AdminCall {
     /// Returns the permission that this call requires.
     pub(crate) const fn permission(&self) -> Permission {
         match self {
-            Self::Status | Self::Members | Self::Groups => Permission::Read,
+            Self::Status | Self::Members | Self::Groups | Self::NoopRead => Permission::Read,
             _ => Permission::Administer,
         }
     }
@@ -61,7 +67,7 @@ impl AdminCall {
 
     /// Returns whether this call is read-only, and therefore safe to retry.
     pub(crate) const fn is_read_only(&self) -> bool {
-        matches!(self, Self::Status | Self::Members | Self::Groups)
+        matches!(self, Self::Status | Self::Members | Self::Groups | Self::NoopRead)
     }
 
     pub(crate) fn encode(&self, out: &mut BytesMut) {
@@ -80,11 +86,16 @@ impl AdminCall {
             Self::Restore => (12, None, ""),
             Self::AwaitsBackup => (13, None, ""),
             Self::Groups => (14, None, ""),
+            Self::NoopWrite { .. } => (15, None, ""),
+            Self::NoopRead => (16, None, ""),
         };
         out.put_u8(kind);
         out.put_u8(u8::from(node.is_some()));
         out.put_u64_le(node.map_or(0, |node| node.0));
         out.put_slice(address.as_bytes());
+        if let Self::NoopWrite { padding } = self {
+            out.put_slice(padding);
+        }
     }
 
     pub(crate) fn decode(mut from: Bytes) -> Result<Self, WireError> {
@@ -107,6 +118,8 @@ impl AdminCall {
             12 => Self::Restore,
             13 => Self::AwaitsBackup,
             14 => Self::Groups,
+            15 => Self::NoopWrite { padding: from },
+            16 => Self::NoopRead,
             _ => return Err(WireError("an unknown admin call")),
         })
     }
@@ -143,6 +156,8 @@ mod tests {
             AdminCall::Restore,
             AdminCall::AwaitsBackup,
             AdminCall::Groups,
+            AdminCall::NoopWrite { padding: Bytes::from_static(&[0, 255]) },
+            AdminCall::NoopRead,
         ] {
             assert_eq!(AdminCall::decode(encoded(&call)), Ok(call));
         }
@@ -157,7 +172,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn decode_arbitrary_bytes_never_panics(kind in 0..16_u8, noise: Vec<u8>) {
+        fn decode_arbitrary_bytes_never_panics(kind in 0..18_u8, noise: Vec<u8>) {
             let _ = AdminCall::decode([&[kind], &noise[..]].concat().into());
         }
     }

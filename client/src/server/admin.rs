@@ -46,6 +46,8 @@ pub(crate) async fn execute_admin_call<S: Queryable, D>(
         AdminCall::Remove { node: other, forced: true } => node.force_remove(other).await,
         AdminCall::SetAddress { node: other, address } => node.set_address(other, address).await,
         AdminCall::TransferLeadership { to } => node.transfer_leadership(to).await,
+        AdminCall::NoopWrite { padding } => node.propose_noop(padding).await,
+        AdminCall::NoopRead => node.read(|_| ()).await,
     }
     .map(|()| Bytes::new())
 }

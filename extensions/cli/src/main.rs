@@ -1,6 +1,7 @@
 //! `quorate`: the command-line tool for inspecting and changing any cluster that runs on quorate.
 
 mod backup;
+mod bench;
 mod change;
 mod credentials;
 mod failure;
@@ -103,6 +104,7 @@ async fn run(options: &Options) -> Result<(), Failure> {
                 tokio::time::sleep(WATCH_INTERVAL).await;
             }
         }
+        Command::Bench(settings) => Ok(bench::run(&endpoints, client, settings, options).await?),
         Command::Groups => Ok(groups::show(&admin.groups().await, options)?),
         Command::Members => {
             let members = admin.members().await.map_err(|error| error.to_string())?;

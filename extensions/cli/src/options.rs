@@ -144,6 +144,8 @@ pub(crate) enum Command {
         /// The file with the backup
         file: PathBuf,
     },
+    /// Measure latency against the rate of writes and linearizable reads. Leaves the service's state unchanged, but loads the cluster
+    Bench(crate::bench::Settings),
     /// Examine the log of a stopped node, in its directory on this machine
     #[command(subcommand)]
     Log(storage_file::tool::Command),

@@ -1,12 +1,13 @@
-//! The commands that a node proposes for itself: a timer's command, and the announcement of its labels.
+//! The commands that a node proposes for itself: a timer's command, the announcement of its labels, and a no-op write.
 //!
-//! Both are requests of a reserved session, in a `Sessions` entry. No real session has index 0. A node proposes them only after all members
-//! have agreed on a version that knows them.
+//! All are requests of a reserved session, in a `Sessions` entry. No real session has index 0. A node proposes timers and announcements only
+//! after all members have agreed on a version that knows them. Every release ignores the padding of a no-op write.
 //!
 //! ```text
 //!  timer         command of session 0.1; `sequence` is the applied index of the state that the timer came from,
 //!                `acknowledged` is the timer's log time, and the state machine's command follows
 //!  announcement  close of session 0.2; then the proposer's membership and its labels
+//!  no-op write   close of session 0.3; then padding
 //! ```
 
 use std::collections::BTreeMap;
@@ -18,6 +19,8 @@ use consensus_api::{Commands, Index, LogTime, Membership, SessionId, SessionOp};
 pub const TIMER_SESSION: SessionId = SessionId { index: Index::ZERO, offset: 1 };
 /// The reserved session of announcements.
 pub(crate) const LABELS_SESSION: SessionId = SessionId { index: Index::ZERO, offset: 2 };
+/// The reserved session of no-op writes.
+pub const NOOP_SESSION: SessionId = SessionId { index: Index::ZERO, offset: 3 };
 
 /// The labels of a member.
 pub(crate) type Labels = BTreeMap<String, String>;

@@ -62,7 +62,7 @@ pub use {
     applier::initial_snapshot::{initial_version, write_initial_snapshot},
     applier::skipped::Skipped,
     config::FRAME_OVERHEAD_BYTES,
-    control_entry::{Announcement, PendingTimer, TIMER_SESSION},
+    control_entry::{Announcement, NOOP_SESSION, PendingTimer, TIMER_SESSION},
     message::admin_request::without_stores,
     origin::SharedOrigin,
     origin::hard_state::{StoredOrigin, outline_of_engine},

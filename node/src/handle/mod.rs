@@ -28,7 +28,7 @@ use bytes::Bytes;
 use consensus_api::{ClusterName, Error, Index, NodeId, Payload, SessionOp, StateMachine};
 use futures::FutureExt;
 use futures::future::{Either, ready, select};
-use replica::{NODE_STOPPED, ReadLevel, SessionAnswer, TIMER_SESSION, UNIQUE_SESSION};
+use replica::{NODE_STOPPED, NOOP_SESSION, ReadLevel, SessionAnswer, TIMER_SESSION, UNIQUE_SESSION};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::RecvError;
 
@@ -161,6 +161,18 @@ impl<S: StateMachine, D> Node<S, D> {
         };
         let request = move |command, bytes| Request::propose_in_session(op, command, bytes, keep);
         self.submit(checked, request, identity)
+    }
+
+    /// Proposes a write that changes nothing, to measure or to probe the cluster. The write is batched, replicated and synced like a command
+    /// of a client session, with `padding` in place of the command. Neither the state machine nor a [change stream](Self::changes) sees it.
+    /// Members of every release accept it.
+    ///
+    /// # Errors
+    /// As [`propose`](Self::propose).
+    pub fn propose_noop(&self, padding: Bytes) -> impl Future<Output = Result<(), Error>> + Send + use<S, D> {
+        let op = SessionOp::Close { session: NOOP_SESSION };
+        let request = move |padding, bytes| Request::propose_in_session(op, padding, bytes, drop);
+        self.submit(self.check_size(padding).map(|bytes| Encoded { bytes, version: 0 }), request, drop)
     }
 
     /// Sends a proposal to the node, at once if the budget allows it. `request` builds the request from the command and its cost.

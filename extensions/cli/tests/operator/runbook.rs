@@ -132,6 +132,12 @@ fn runbook_under_load_loses_no_acknowledged_write() {
     let client = runtime.block_on(async { deployment.client("counters") });
     let incrementer = spawn_incrementer(&runtime, client, stop.clone());
 
+    deployment.quorate(
+        &[1, 2, 3],
+        "bench --rates 100 --duration 0.5 --latency-bound 60000",
+        "* reads: 100/s",
+    );
+
     deployment.start("counters", 4, &["join"]);
     deployment.quorate(
         &[1, 2, 3],
