@@ -7,8 +7,8 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 use prost::Message;
 use quorate_etcd::wire::{
-    CompactionRequest, CompactionResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
-    StatusRequest, StatusResponse, WatchRequest, WatchResponse,
+    CompactionRequest, CompactionResponse, MoveLeaderRequest, MoveLeaderResponse, PutRequest, PutResponse,
+    RangeRequest, RangeResponse, StatusRequest, StatusResponse, WatchRequest, WatchResponse,
 };
 use tokio::task::JoinSet;
 use tonic::client::Grpc;
@@ -21,8 +21,6 @@ use crate::Failure;
 
 /// Number of clients that share 1 HTTP/2 connection.
 const CLIENTS_PER_CONNECTION: usize = 16;
-/// Metadata key for the number of watchers on a stream, so that the no-op server need not read the stream's requests.
-pub const WATCHERS: &str = "watchers";
 pub const VALUE: &[u8] = &[7; 256];
 
 /// An etcd client. Clones share the connection.
@@ -54,9 +52,24 @@ impl Client {
         Ok(client.unary(Request::new(request), path, ProstCodec::default()).await?.into_inner())
     }
 
+    async fn status(&self) -> Result<StatusResponse, Failure> {
+        self.call("/etcdserverpb.Maintenance/Status", StatusRequest {}).await
+    }
+
+    /// Returns the ID of the connected member.
+    pub async fn member_id(&self) -> Result<u64, Failure> {
+        Ok(self.status().await?.header.ok_or("a response has no header")?.member_id)
+    }
+
+    /// Transfers the leadership from the connected member to the member `target_id`.
+    pub async fn move_leader(&self, target_id: u64) -> Result<(), Failure> {
+        let request = MoveLeaderRequest { target_id };
+        self.call::<_, MoveLeaderResponse>("/etcdserverpb.Maintenance/MoveLeader", request).await.map(drop)
+    }
+
     /// Returns true if the connected member is the leader, or is available under a leaderless engine.
     pub async fn leads(&self) -> Result<bool, Failure> {
-        let status: StatusResponse = self.call("/etcdserverpb.Maintenance/Status", StatusRequest {}).await?;
+        let status = self.status().await?;
         let is_leader = status.header.is_some_and(|header| header.member_id == status.leader);
         Ok(is_leader || status.leader == 0 && status.errors.is_empty())
     }
@@ -75,19 +88,17 @@ impl Client {
         Ok(response.kvs.len())
     }
 
-    /// Compacts all history, so that every round starts with the same amount.
-    pub async fn compact(&self) -> Result<(), Failure> {
-        let compact =
-            CompactionRequest { revision: self.put("compacted".to_owned(), &[]).await?, physical: true };
-        self.call::<_, CompactionResponse>("/etcdserverpb.KV/Compact", compact).await.map(drop)
+    /// Compacts all history, and returns the current revision.
+    pub async fn compact(&self) -> Result<i64, Failure> {
+        let revision = self.put("compacted".to_owned(), &[]).await?;
+        let compact = CompactionRequest { revision, physical: true };
+        self.call::<_, CompactionResponse>("/etcdserverpb.KV/Compact", compact).await.map(|_| revision)
     }
 
     pub async fn watch(&self, requests: Vec<WatchRequest>) -> Result<Streaming<WatchResponse>, Failure> {
         let mut client = self.0.clone();
         client.ready().await?;
-        let watchers = requests.len().into();
-        let mut requests = Request::new(stream::iter(requests).chain(stream::pending()));
-        requests.metadata_mut().insert(WATCHERS, watchers);
+        let requests = Request::new(stream::iter(requests).chain(stream::pending()));
         let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
         Ok(client.streaming(requests, path, ProstCodec::default()).await?.into_inner())
     }

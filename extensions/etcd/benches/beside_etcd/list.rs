@@ -6,10 +6,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::client::{Client, VALUE, put_all};
-use crate::median::median;
-use crate::rounds::rate;
-use crate::servers::{Program, Servers};
-use crate::{Failure, Parameters, heading, runtime};
+use crate::cluster::{Cluster, uniform_network};
+use crate::options::Options;
+use crate::program::Program;
+use crate::table::{heading, median};
+use crate::{Failure, RACK, runtime};
 
 const LARGE_VALUE: &[u8] = &[7; 1000];
 const WRITERS: usize = 256;
@@ -21,8 +22,8 @@ fn key(index: usize) -> String {
 }
 
 /// Prints the result table. Each program gets a new cluster, and only a single cluster runs at a time.
-pub fn measure(programs: &[Program], parameters: &Parameters) -> Result<(), Failure> {
-    println!("\n{} keys of 1 kB; memory is that of the member with the most:", rate(parameters.keys as f64));
+pub fn measure(programs: &[Program], options: &Options) -> Result<(), Failure> {
+    println!("\n{} keys of 1 kB; memory is that of the member with the most:", options.keys);
     heading(&[
         "server",
         "puts per second while filling",
@@ -33,40 +34,43 @@ pub fn measure(programs: &[Program], parameters: &Parameters) -> Result<(), Fail
         "slowest sync of a plain file meanwhile",
         "slowest put in as much time without a list",
     ]);
-    programs.iter().try_for_each(|program| print_row(&Servers::cluster(program)?, parameters))
+    programs.iter().try_for_each(|program| {
+        let cluster = Cluster::start(program, uniform_network(3, RACK)?)?;
+        let leader = cluster.leader()?;
+        cluster.network.run_on(leader, || print_row(&cluster, &cluster.client_url(leader), options))?
+    })
 }
 
-fn print_row(servers: &Servers, parameters: &Parameters) -> Result<(), Failure> {
+fn print_row(cluster: &Cluster, url: &str, options: &Options) -> Result<(), Failure> {
     let runtime = runtime()?;
-    let writers = runtime.block_on(async { Client::many(&servers.leader().await?, WRITERS).await })?;
+    let writers = runtime.block_on(Client::many(url, WRITERS))?;
     let begin = Instant::now();
-    runtime.block_on(put_all(writers, parameters.keys, key, LARGE_VALUE))?;
-    let fill_rate = rate(parameters.keys as f64 / begin.elapsed().as_secs_f64());
-    servers.settle(parameters.settle_timeout)?;
-    let resident = servers.gigabytes("VmRSS:")?;
+    runtime.block_on(put_all(writers, options.keys, key, LARGE_VALUE))?;
+    let fill_rate = options.keys as f64 / begin.elapsed().as_secs_f64();
+    cluster.settle()?;
+    let resident = cluster.gigabytes("VmRSS:")?;
     let (mut seconds, mut put_latencies, mut sync_latencies, mut baseline_latencies) =
         (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-    for _ in 0..parameters.rounds {
-        let url = runtime.block_on(servers.leader())?;
+    for _ in 0..options.rounds.get() {
         let (time, slowest_put, slowest_sync) =
-            with_concurrent_puts(&url, || runtime.block_on(list(&url, parameters.keys)))?;
+            with_concurrent_puts(url, || runtime.block_on(list(url, options.keys)))?;
         seconds.push(time.as_secs_f64());
         put_latencies.push(slowest_put);
         sync_latencies.push(slowest_sync);
-        servers.settle(parameters.settle_timeout)?;
+        cluster.settle()?;
         let wait = || {
             thread::sleep(time);
             Ok(())
         };
-        baseline_latencies.push(with_concurrent_puts(&url, wait)?.1);
+        baseline_latencies.push(with_concurrent_puts(url, wait)?.1);
     }
-    let (name, peak, seconds) = (servers.name, servers.gigabytes("VmHWM:")?, median(&seconds));
+    let (name, peak, seconds) = (&cluster.program.name, cluster.gigabytes("VmHWM:")?, median(&seconds));
     let [put_latencies, sync_latencies, baseline_latencies] =
         [put_latencies, sync_latencies, baseline_latencies].map(|times| {
             times.iter().map(|time| time.as_millis().to_string()).collect::<Vec<_>>().join(" / ")
         });
     println!(
-        "| {name} | {fill_rate} | {resident:.2} | {peak:.2} | {seconds:.1} | {put_latencies} | {sync_latencies} | {baseline_latencies} |"
+        "| {name} | {fill_rate:.0} | {resident:.2} | {peak:.2} | {seconds:.1} | {put_latencies} | {sync_latencies} | {baseline_latencies} |"
     );
     Ok(())
 }

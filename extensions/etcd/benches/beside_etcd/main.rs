@@ -1,128 +1,55 @@
-//! Compares 3 members of `quorate-etcd` with 3 members of etcd and with a no-op server (the ceiling), using the same clients.
+//! Compares `quorate-etcd` with etcd on an emulated network, with the same client and flags. Needs Linux and root.
+//!
+//! Each member is a process on a host of its own, and a client runs on the host of its member. All members sync to the disk of `TMPDIR`.
+//! The servers take turns, so that other load on the machine affects them equally.
 //!
 //! ```text
-//! cargo bench -p quorate-etcd --profile release     the program as `cargo install` builds it
-//!     -- --etcd PROGRAM           the etcd binary; its column is omitted if etcd is not installed
-//!        --engine raft            the engine of quorate-etcd
-//!        --only requests          or latency, watchers, list
-//!        --rounds 5 --seconds 2   for each row of requests
-//!        --clients 1,64,256
-//!        --watchers 1000 --puts 1000 --keys 1000000
-//!        --short                  a smoke test with small sizes
+//! cargo bench -p quorate-etcd --profile release -- --help
 //! ```
 
 #![allow(unreachable_pub, reason = "nothing in a program is reached from outside")]
 #![allow(clippy::cast_precision_loss, reason = "figures for people")]
 
-#[path = "../../src/server/buffered_stream.rs"]
-mod buffered_stream;
-mod ceiling;
+mod baseline;
 mod client;
+mod cluster;
+mod failover;
+mod ladder;
 mod list;
-#[allow(dead_code, reason = "shared with other benchmarks")]
-#[path = "../../../../benches/shared/load.rs"]
-mod load;
-mod majority;
-#[path = "../../../../benches/shared/median.rs"]
-mod median;
-#[allow(dead_code, reason = "shared with other benchmarks")]
-#[path = "../../../../benches/shared/process.rs"]
-mod process;
+mod options;
+mod placement;
+mod program;
 mod requests;
-#[allow(dead_code, reason = "shared with other benchmarks")]
-#[path = "../../../../benches/peers/src/rounds.rs"]
-mod rounds;
-mod servers;
+mod table;
 mod watchers;
 
-use std::path::Path;
-use std::process::Command;
-use std::time::Duration;
-use std::{env, fs, thread};
+use std::io::ErrorKind;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+use std::{fs, thread};
 
+use quorate_network::Network;
 use tokio::runtime::{Builder, Runtime};
 
-use majority::Majority;
-use servers::{Program, Servers};
+use failover::Fault;
+use options::{Case, Options};
+use program::Program;
+use requests::{Role, Workload};
+use table::Table;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// Sizes and durations of the measurements, from the command line.
-struct Parameters {
-    rounds: usize,
-    /// Duration of each request measurement.
-    time: Duration,
-    clients: Vec<usize>,
-    watchers: usize,
-    /// Number of puts that each watcher receives.
-    puts: usize,
-    /// Number of keys in the list measurement.
-    keys: usize,
-    /// Maximum time to wait for the servers to become idle between measurements.
-    settle_timeout: Duration,
-}
-
-impl Parameters {
-    fn read() -> Result<Self, Failure> {
-        let is_short = env::args().any(|argument| argument == "--short");
-        let option = |name, full: &str, short: &str| {
-            option_value(name).unwrap_or_else(|| if is_short { short } else { full }.to_owned())
-        };
-        Ok(Self {
-            rounds: option("--rounds", "5", "1").parse()?,
-            time: Duration::try_from_secs_f64(option("--seconds", "2", "0.2").parse()?)?,
-            clients: option("--clients", "1,64,256", "1,32")
-                .split(',')
-                .map(str::parse)
-                .collect::<Result<_, _>>()?,
-            watchers: option("--watchers", "1000", "20").parse()?,
-            puts: option("--puts", "1000", "50").parse()?,
-            keys: option("--keys", "1000000", "500").parse()?,
-            settle_timeout: Duration::from_secs(if is_short { 0 } else { 60 }),
-        })
-    }
-}
-
-/// Returns the value of the command-line option `name`.
-fn option_value(name: &str) -> Option<String> {
-    env::args().skip_while(|argument| argument != name).nth(1)
-}
+/// The round trips within a rack, between the zones of a region, and across a continent.
+const RACK: Duration = Duration::from_micros(200);
+const REGION: Duration = Duration::from_millis(1);
+const CONTINENT: Duration = Duration::from_millis(60);
 
 fn runtime() -> Result<Runtime, Failure> {
     Ok(Builder::new_current_thread().enable_all().build()?)
 }
 
-/// Returns the programs to compare: `quorate-etcd`, and etcd if it is installed.
-fn programs() -> Result<Vec<Program>, Failure> {
-    let engine = format!("--engine={}", option_value("--engine").unwrap_or_else(|| "raft".to_owned()));
-    let ours = env!("CARGO_BIN_EXE_quorate-etcd").to_owned();
-    let mut programs = vec![Program { name: "quorate-etcd", path: ours, flag: engine }];
-    let path = option_value("--etcd").unwrap_or_else(|| "etcd".to_owned());
-    match Command::new(&path).arg("--version").output() {
-        Ok(version) => {
-            println!("{}", String::from_utf8_lossy(&version.stdout).lines().next().unwrap_or_default());
-            // etcd's default quota would reject writes before the last key.
-            programs.push(Program {
-                name: "etcd",
-                path,
-                flag: format!("--quota-backend-bytes={}", 8_u64 << 30),
-            });
-        }
-        Err(error) if option_value("--etcd").is_some() => return Err(format!("{path}: {error}").into()),
-        Err(_) => println!("etcd is not installed: the comparison with it is skipped"),
-    }
-    Ok(programs)
-}
-
-/// Prints the header of a Markdown table.
-fn heading(columns: &[&str]) {
-    println!("\n| {} |\n|{}", columns.join(" | "), "---|".repeat(columns.len()));
-}
-
-/// Prints a table header with a column for each server, and a column for the ratio of the first server to each other server.
-fn heading_with_ratios(first: &[&str], servers: &[&str]) {
-    let ratios: Vec<_> = servers[1..].iter().map(|name| format!("relative to {name}")).collect();
-    heading(&[first, servers, &ratios.iter().map(String::as_str).collect::<Vec<_>>()].concat());
+fn milliseconds(time: Duration) -> f64 {
+    time.as_nanos() as f64 / 1e6
 }
 
 fn machine() -> Result<String, Failure> {
@@ -133,40 +60,49 @@ fn machine() -> Result<String, Failure> {
     Ok(format!("{cores} cores ({}), Linux {}", model.unwrap_or_default().1, kernel.trim()))
 }
 
-fn main() -> Result<(), Failure> {
-    if let Some(arguments) = process::arguments() {
-        let majority = match &arguments[..] {
-            [directory] => return Ok(majority::follow(Path::new(directory))?),
-            [directory, follower_port] => Some(Majority::connect(follower_port, Path::new(directory))?),
-            _ => None,
-        };
-        return runtime()?.block_on(ceiling::serve(majority));
+fn measure(case: Case, table: &mut Table<'_>) -> Result<(), Failure> {
+    let mut workload = |round_trip, role, workload| requests::measure(table, round_trip, role, workload);
+    match case {
+        Case::Throughput => workload(REGION, Role::Leader, Workload::ManyWriters),
+        Case::Write => workload(CONTINENT, Role::Leader, Workload::PacedWrites),
+        Case::FollowerWrite => workload(CONTINENT, Role::Follower, Workload::PacedWrites),
+        Case::Read => workload(CONTINENT, Role::Leader, Workload::PacedReads),
+        Case::DistantThroughput => workload(CONTINENT, Role::Leader, Workload::ManyWriters),
+        Case::Sequential => workload(RACK, Role::Leader, Workload::OneWriter),
+        Case::Isolation => failover::measure(table, Fault::Isolation),
+        Case::Kill => failover::measure(table, Fault::Kill),
+        Case::Placement => placement::measure(table),
+        Case::Members => requests::measure_cluster_sizes(table),
+        Case::Watchers => watchers::measure(table),
+        Case::Ladder => ladder::measure(table.programs, table.options),
+        Case::List => list::measure(table.programs, table.options),
     }
-    let (parameters, only) = (Parameters::read()?, option_value("--only"));
-    if only.as_ref().is_some_and(|only| !["requests", "latency", "watchers", "list"].contains(&only.as_str()))
-    {
-        return Err("--only: write requests, latency, watchers or list".into());
-    }
-    let is_chosen = |part: &str| only.as_ref().is_none_or(|only| only == part);
+}
+
+/// Measures all chosen cases, even after a failure.
+fn run(options: &Options) -> Result<(), Failure> {
     println!("{}", machine()?);
-    let programs = programs()?;
-    if is_chosen("requests") || is_chosen("watchers") {
-        let mut all = programs.iter().map(Servers::cluster).collect::<Result<Vec<_>, _>>()?;
-        all.push(Servers::ceiling()?);
-        if is_chosen("requests") {
-            requests::measure(&all, &parameters)?;
+    match Network::new(1) {
+        Ok(network) if network.is_real_time() => {}
+        Ok(_) => println!("The network has no real-time priority, so busy processors add to its delays."),
+        Err(error) if options.short && error.kind() == ErrorKind::Unsupported => {
+            println!("The benchmark is skipped: {error}");
+            return Ok(());
         }
-        if is_chosen("watchers") {
-            watchers::measure(&all, &parameters)?;
-        }
+        Err(error) => return Err(error.into()),
     }
-    if is_chosen("latency") {
-        let mut all = programs.iter().map(Servers::cluster).collect::<Result<Vec<_>, _>>()?;
-        all.push(Servers::synced_ceiling()?);
-        requests::measure_sequential_puts(&all, &parameters)?;
+    let (programs, begin) = (Program::all(options)?, Instant::now());
+    let (mut table, mut failures) = (Table::new(&programs, options), Vec::new());
+    for case in options.cases() {
+        failures.extend(measure(case, &mut table).err().map(|error| format!("{case:?}: {error}")));
     }
-    if is_chosen("list") {
-        list::measure(&programs, &parameters)?;
-    }
-    Ok(())
+    println!("\nThe run took {} s.", begin.elapsed().as_secs());
+    failures.append(&mut table.failures);
+    if failures.is_empty() { Ok(()) } else { Err(failures.join("\n").into()) }
+}
+
+fn main() -> ExitCode {
+    let Err(error) = run(&Options::read()) else { return ExitCode::SUCCESS };
+    eprintln!("{error}");
+    ExitCode::FAILURE
 }

@@ -9,10 +9,9 @@ use tokio::time::timeout;
 use tonic::Streaming;
 
 use crate::client::{Client, VALUE, put_all};
-use crate::median::median;
-use crate::rounds::{Rounds, rate};
-use crate::servers::Servers;
-use crate::{Failure, Parameters, heading_with_ratios, runtime};
+use crate::cluster::Cluster;
+use crate::table::Table;
+use crate::{Failure, RACK, milliseconds, runtime};
 
 /// Number of watchers that share a connection: either on a single stream, as in etcd's Go client, or with a stream each.
 const WATCHERS_PER_CONNECTION: usize = 100;
@@ -20,55 +19,51 @@ const WRITERS: usize = 16;
 /// A stream that delivers nothing within this timeout has lost an event.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Prints the result table. `all` starts with `quorate-etcd` and ends with the no-op server.
-pub fn measure(all: &[Servers], parameters: &Parameters) -> Result<(), Failure> {
-    let names: Vec<_> = all.iter().map(|servers| servers.name).collect();
-    println!("\nEvents per second (µs of processor time that all members take for one event):");
-    heading_with_ratios(&["watchers", "on each stream"], &names);
+/// Prints a row for watchers that share streams, and a row for watchers with a stream each.
+pub fn measure(table: &mut Table<'_>) -> Result<(), Failure> {
+    let (watchers, puts) = if table.options.short { (20, 50) } else { (1000, 1000) };
+    let (clusters, events) = (Cluster::start_each(table.programs, 3, RACK)?, (watchers * puts) as f64);
     for per_stream in [WATCHERS_PER_CONNECTION, 1] {
-        let (events, mut cpu_us) =
-            ((parameters.watchers * parameters.puts) as f64, vec![Vec::new(); all.len()]);
-        let rounds = Rounds::run(&names, parameters.rounds, |server_index| {
-            let before = all[server_index].cpu_time()?;
-            let time = runtime()?.block_on(run_round(&all[server_index], per_stream, parameters))?;
-            cpu_us[server_index]
-                .push(all[server_index].cpu_time()?.saturating_sub(before).as_secs_f64() * 1e6 / events);
-            all[server_index].settle(parameters.settle_timeout).map(|()| events / time.as_secs_f64())
+        let title = format!(
+            "{} ms, {watchers} watchers, {per_stream} on each stream: events/s; CPU µs per event",
+            milliseconds(RACK)
+        );
+        table.row(&title, &clusters[0].network, |index| {
+            let cluster = &clusters[index];
+            let (leader, before) = (cluster.leader()?, cluster.cpu_time()?);
+            let round = run_round(cluster.client_url(leader), watchers, per_stream, puts);
+            let time = cluster.network.run_on(leader, || runtime()?.block_on(round))??;
+            let cpu_us = cluster.cpu_time()?.saturating_sub(before).as_secs_f64() * 1e6;
+            cluster.settle().map(|()| vec![events / time.as_secs_f64(), cpu_us / events])
         })?;
-        print!("| {} | {per_stream} |", rate(parameters.watchers as f64));
-        for (server_index, cpu_us) in cpu_us.iter().enumerate() {
-            print!(" {} ({:.2}) |", rate(rounds.median(server_index)), median(cpu_us));
-        }
-        (1..all.len()).for_each(|other| print!(" {:.2} |", rounds.ratio(0, &[other])));
-        println!();
     }
     Ok(())
 }
 
 async fn run_round(
-    servers: &Servers,
+    url: String,
+    watchers: usize,
     per_stream: usize,
-    parameters: &Parameters,
+    puts: usize,
 ) -> Result<Duration, Failure> {
-    let (url, mut streams) = (servers.leader().await?, JoinSet::new());
+    let mut streams = JoinSet::new();
     let create = WatchCreateRequest {
         key: "watched/".into(),
         range_end: "watched0".into(),
         ..WatchCreateRequest::default()
     };
     let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    for requests in vec![create; parameters.watchers].chunks(WATCHERS_PER_CONNECTION) {
+    for requests in vec![create; watchers].chunks(WATCHERS_PER_CONNECTION) {
         let client = Client::connect(&url).await?;
         for requests in requests.chunks(per_stream) {
             let mut responses = client.watch(requests.to_vec()).await?;
             for _ in requests {
                 receive(&mut responses).await?;
             }
-            streams.spawn(receive_events(responses, requests.len() * parameters.puts));
+            streams.spawn(receive_events(responses, requests.len() * puts));
         }
     }
     // The writers run on their own thread, so that they do not wait for the watchers.
-    let puts = parameters.puts;
     let write = async move {
         let (writers, begin) = (Client::many(&url, WRITERS).await?, Instant::now());
         put_all(writers, puts, |index| format!("watched/{index}"), VALUE).await.map(|()| begin)

@@ -1,0 +1,232 @@
+//! [`Cluster`]: the member processes of one program, on an emulated network of their own.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Stdio};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use quorate_network::{Link, Network};
+use tempfile::TempDir;
+use tokio::time::timeout;
+
+use crate::client::Client;
+use crate::program::Program;
+use crate::{Failure, runtime};
+
+/// Timeout for electing a leader. Generous, because the machine may be loaded.
+pub const TIMEOUT: Duration = Duration::from_secs(60);
+/// The unit in which Linux reports the CPU time of a process.
+const TICK: Duration = Duration::from_millis(10);
+/// A cluster counts as idle if it uses at most 2 ticks of CPU time in this interval.
+const IDLE: Duration = Duration::from_millis(100);
+const CLIENT_PORT: u16 = 2379;
+const PEER_PORT: u16 = 2380;
+
+/// The members of a cluster. Member `n` runs on host `n`. Dropping the value kills the processes.
+pub struct Cluster {
+    pub program: Program,
+    pub network: Network,
+    members: Mutex<Vec<Child>>,
+    directory: TempDir,
+}
+
+/// Returns a network in which all hosts are `round_trip` apart.
+pub fn uniform_network(hosts: usize, round_trip: Duration) -> Result<Network, Failure> {
+    let network = Network::new(hosts)?;
+    network.set_all(Link::with_round_trip(round_trip));
+    Ok(network)
+}
+
+impl Cluster {
+    /// Starts a member on each host of `network`. Does not wait for a leader.
+    pub fn start(program: &Program, network: Network) -> Result<Self, Failure> {
+        let (program, directory) = (program.clone(), TempDir::new()?);
+        let cluster = Self { program, network, members: Mutex::default(), directory };
+        let hosts = 0..cluster.network.hosts();
+        let peers = hosts.clone().map(|host| format!("n{host}={}", cluster.url(host, PEER_PORT)));
+        let peers = peers.collect::<Vec<_>>().join(",");
+        for host in hosts {
+            let (url, peer_url) = (cluster.url(host, CLIENT_PORT), cluster.url(host, PEER_PORT));
+            let mut command = cluster.network.command_on(host, &cluster.program.path);
+            command.args(&cluster.program.flags).args(["--initial-cluster", &peers]);
+            command.args(["--name", &format!("n{host}"), "--data-dir"]).arg(cluster.data(host));
+            command.args(["--listen-client-urls", &url, "--advertise-client-urls", &url]);
+            command.args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url]);
+            // etcd's default quota would reject the writes of long runs.
+            command.arg(format!("--quota-backend-bytes={}", 8_u64 << 30));
+            let log = File::create(cluster.data(host).with_extension("log"))?;
+            cluster.members().push(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn()?);
+        }
+        Ok(cluster)
+    }
+
+    /// Starts a cluster of each program, with `members` members that are `round_trip` apart.
+    pub fn start_each(
+        programs: &[Program],
+        members: usize,
+        round_trip: Duration,
+    ) -> Result<Vec<Self>, Failure> {
+        let start = |program| Self::start(program, uniform_network(members, round_trip)?);
+        let clusters = programs.iter().map(start).collect::<Result<Vec<_>, _>>()?;
+        clusters.iter().try_for_each(|cluster| cluster.leader().map(drop))?;
+        Ok(clusters)
+    }
+
+    fn url(&self, host: usize, port: u16) -> String {
+        format!("http://{}:{port}", self.network.address(host))
+    }
+
+    pub fn client_url(&self, host: usize) -> String {
+        self.url(host, CLIENT_PORT)
+    }
+
+    fn data(&self, host: usize) -> PathBuf {
+        self.directory.path().join(format!("n{host}"))
+    }
+
+    fn members(&self) -> MutexGuard<'_, Vec<Child>> {
+        self.members.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Runs `work` with `count` clients for each of `hosts`. A client is connected to the member on its own host.
+    pub fn with_clients<T: Send>(
+        &self,
+        hosts: &[usize],
+        count: usize,
+        work: impl AsyncFnOnce(Vec<Client>) -> Result<T, Failure> + Send,
+    ) -> Result<T, Failure> {
+        self.network.run_on(hosts[0], || {
+            let (runtime, mut clients) = (runtime()?, Vec::new());
+            for &host in hosts {
+                let connect = || runtime.block_on(Client::many(&self.client_url(host), count));
+                clients.extend(self.network.run_on(host, connect)??);
+            }
+            runtime.block_on(work(clients))
+        })?
+    }
+
+    /// Runs `work` with a single client of the member on `host`. Fails after `TIMEOUT`.
+    pub fn with_client<T: Send>(
+        &self,
+        host: usize,
+        work: impl AsyncFnOnce(&Client) -> Result<T, Failure> + Send,
+    ) -> Result<T, Failure> {
+        self.with_clients(&[host], 1, async |clients| timeout(TIMEOUT, work(&clients[0])).await?)
+    }
+
+    /// Waits for a leader, and returns its host. Under a leaderless engine, returns the first available member.
+    pub fn leader(&self) -> Result<usize, Failure> {
+        let (begin, name) = (Instant::now(), &self.program.name);
+        for host in (0..self.network.hosts()).cycle().take_while(|_| begin.elapsed() < TIMEOUT) {
+            if let Some(status) = self.members()[host].try_wait()? {
+                return Err(
+                    format!("a member of {name} has ended ({status}): {}", self.last_log_line(host)).into()
+                );
+            }
+            if matches!(self.with_client(host, Client::leads), Ok(true)) {
+                return Ok(host);
+            }
+            thread::sleep(Duration::from_millis(10));
+        }
+        Err(format!("no member of {name} leads: {}", self.last_log_line(0)).into())
+    }
+
+    fn last_log_line(&self, host: usize) -> String {
+        let log = fs::read_to_string(self.data(host).with_extension("log")).unwrap_or_default();
+        log.lines().last().unwrap_or("its log is empty").to_owned()
+    }
+
+    /// Returns the host of a member other than `leader`.
+    pub fn follower_of(&self, leader: usize) -> usize {
+        (leader + 1) % self.network.hosts()
+    }
+
+    /// Sends SIGKILL to the member on `host`.
+    pub fn kill(&self, host: usize) -> io::Result<()> {
+        self.members()[host].kill()
+    }
+
+    /// Returns the total CPU time of all members.
+    pub fn cpu_time(&self) -> Result<Duration, Failure> {
+        let mut ticks = 0;
+        for member in self.members().iter() {
+            let status = fs::read_to_string(format!("/proc/{}/stat", member.id()))?;
+            let (_, fields) = status.rsplit_once(") ").ok_or("/proc reports no CPU time")?;
+            // The fields `utime` and `stime`.
+            for field in fields.split(' ').skip(11).take(2) {
+                ticks += field.parse::<u32>()?;
+            }
+        }
+        Ok(TICK * ticks)
+    }
+
+    /// Returns the bytes that `host` has sent to the other hosts.
+    pub fn sent_bytes(&self, host: usize) -> u64 {
+        (0..self.network.hosts()).map(|to| self.network.sent_bytes(host, to)).sum()
+    }
+
+    /// Returns the snapshot files that the member on `host` has at present.
+    pub fn snapshots(&self, host: usize) -> Result<BTreeSet<PathBuf>, Failure> {
+        let mut files = BTreeSet::new();
+        find_snapshots(&self.data(host), &mut files)?;
+        Ok(files)
+    }
+
+    /// Waits until snapshots and queued requests have finished, so that they do not slow down the next measurement.
+    pub fn settle(&self) -> Result<(), Failure> {
+        let begin = Instant::now();
+        while begin.elapsed() < TIMEOUT {
+            let before = self.cpu_time()?;
+            thread::sleep(IDLE);
+            if self.cpu_time()? <= before + 2 * TICK {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Compacts all history, so that every measurement starts with the same amount. Returns the number of writes so far.
+    pub fn compact(&self) -> Result<usize, Failure> {
+        self.settle()?;
+        let revision = self.with_client(self.leader()?, Client::compact)?;
+        self.settle()?;
+        Ok(revision.try_into()?)
+    }
+
+    /// Returns the highest value of the memory field `field` (such as `VmRSS:`) among the members, in GB.
+    pub fn gigabytes(&self, field: &str) -> Result<f64, Failure> {
+        let mut most: f64 = 0.0;
+        for member in self.members().iter() {
+            let status = fs::read_to_string(format!("/proc/{}/status", member.id()))?;
+            let kibibytes =
+                status.lines().find_map(|line| line.strip_prefix(field)?.trim().strip_suffix(" kB"));
+            most = most.max(kibibytes.ok_or("/proc reports no memory")?.parse()?);
+        }
+        Ok(most * 1024.0 / 1e9)
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        for member in self.members().iter_mut() {
+            let _ = (member.kill(), member.wait());
+        }
+    }
+}
+
+/// Adds the complete snapshots below `directory` to `files`. Both programs give them the extension `snap`.
+fn find_snapshots(directory: &Path, files: &mut BTreeSet<PathBuf>) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
+        let path = entry?.path();
+        if path.is_dir() {
+            find_snapshots(&path, files)?;
+        } else if path.extension().is_some_and(|extension| extension == "snap") {
+            files.insert(path);
+        }
+    }
+    Ok(())
+}

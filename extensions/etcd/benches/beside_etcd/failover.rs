@@ -1,0 +1,106 @@
+//! Measures the gap in the writes at a follower when the leader fails.
+
+use std::time::{Duration, Instant};
+
+use quorate_load::OpenLoop;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use crate::client::{Client, VALUE};
+use crate::cluster::{Cluster, TIMEOUT, uniform_network};
+use crate::requests::Request;
+use crate::table::{Figures, Table};
+use crate::{Failure, REGION, milliseconds};
+
+/// The writes per second. The gap has a resolution of 5 ms.
+const RATE: u32 = 200;
+/// How long the writes run before the fault, and after the first write that the next leader commits.
+const MARGIN: Duration = Duration::from_millis(500);
+
+#[derive(Clone, Copy)]
+pub enum Fault {
+    /// All packets from and to the leader are lost.
+    Isolation,
+    /// The leader's process gets SIGKILL, so its host closes its connections.
+    Kill,
+}
+
+/// The times of a write.
+struct Write {
+    sent: Instant,
+    succeeded: Option<Instant>,
+}
+
+/// Prints the row of `fault`. Each measurement gets a new cluster.
+pub fn measure(table: &mut Table<'_>, fault: Fault) -> Result<(), Failure> {
+    let what = match fault {
+        Fault::Isolation => "the leader is cut off",
+        Fault::Kill => "the leader's process is killed",
+    };
+    let title = format!(
+        "{} ms, {RATE} writes/s at a follower, {what}: longest gap, ms; writes without success {} ms after the gap",
+        milliseconds(REGION),
+        milliseconds(MARGIN)
+    );
+    let programs = table.programs;
+    table.row(&title, &uniform_network(2, REGION)?, |index| {
+        let cluster = Cluster::start(&programs[index], uniform_network(3, REGION)?)?;
+        // A write through each member shows that all members follow the leader.
+        cluster.leader()?;
+        for host in 0..cluster.network.hosts() {
+            cluster.with_client(host, async |client| client.put("ready".to_owned(), VALUE).await)?;
+        }
+        let leader = cluster.leader()?;
+        let inject = || match fault {
+            Fault::Isolation => {
+                cluster.network.isolate(leader);
+                Ok(())
+            }
+            Fault::Kill => Ok(cluster.kill(leader)?),
+        };
+        cluster.with_clients(&[cluster.follower_of(leader)], 16, async |clients| {
+            write_through(&clients, inject).await
+        })
+    })
+}
+
+/// Writes in an open loop before, during and after the fault. Returns the longest gap, and the number of writes without success.
+async fn write_through(
+    clients: &[Client],
+    inject: impl FnOnce() -> Result<(), Failure>,
+) -> Result<Figures, Failure> {
+    let writes = watch::Sender::new(Vec::<Write>::new());
+    let send = || {
+        let (index, writes) = (writes.borrow().len(), writes.clone());
+        writes.send_modify(|writes| writes.push(Write { sent: Instant::now(), succeeded: None }));
+        let response = Request::Write(VALUE).send(clients[index % clients.len()].clone(), index);
+        async move {
+            response.await?;
+            writes.send_modify(|writes| writes[index].succeeded = Some(Instant::now()));
+            Ok::<_, Failure>(())
+        }
+    };
+    let fail_over = async {
+        sleep(MARGIN).await;
+        inject()?;
+        let (injected, mut observed) = (Instant::now(), writes.subscribe());
+        observed
+            .wait_for(|writes| writes.iter().any(|write| write.sent > injected && write.succeeded.is_some()))
+            .await?;
+        let resumed = Instant::now();
+        sleep(MARGIN).await;
+        Ok::<_, Failure>((injected, resumed))
+    };
+    let load = OpenLoop::new(TIMEOUT / 4);
+    let (injected, resumed) = tokio::select! {
+        times = fail_over => times?,
+        step = load.run(RATE, send) => return Err(format!("the writes did not resume: {:?}", step?).into()),
+    };
+    let writes = writes.borrow();
+    let successes = writes.iter().filter_map(|write| write.succeeded);
+    let mut times: Vec<_> = successes.filter(|time| *time > injected).chain([injected]).collect();
+    times.sort_unstable();
+    let gap = times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default();
+    let unsuccessful = writes.iter().filter(|write| write.sent < resumed && write.succeeded.is_none());
+    Ok(vec![milliseconds(gap), unsuccessful.count() as f64])
+}

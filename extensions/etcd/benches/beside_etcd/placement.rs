@@ -1,0 +1,79 @@
+//! Measures writes at 2 close members when the third member is far away and leads at first.
+
+use std::time::{Duration, Instant};
+
+use quorate_network::Link;
+
+use crate::client::{Client, VALUE};
+use crate::cluster::{Cluster, uniform_network};
+use crate::program::{Kind, Program};
+use crate::requests::{PACED_RATE, Request, paced};
+use crate::table::Table;
+use crate::{Failure, REGION, milliseconds};
+
+const FAR_HOST: usize = 0;
+const CLOSE_HOSTS: [usize; 2] = [1, 2];
+const FAR_ROUND_TRIP: Duration = Duration::from_millis(80);
+/// Timeout for the leadership to move to a close member.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// Prints a row with the default flags, and a row with leader placement.
+pub fn measure(table: &mut Table<'_>) -> Result<(), Failure> {
+    if table.options.engine == "paxos" {
+        return Ok(());
+    }
+    let (programs, time) = (table.programs, table.options.seconds);
+    let write = |cluster: &Cluster| paced(cluster, &CLOSE_HOSTS, Request::Write(VALUE), time);
+    let case = format!(
+        "leader {} ms away, {PACED_RATE} writes/s at 2 members that are {} ms apart",
+        milliseconds(FAR_ROUND_TRIP),
+        milliseconds(REGION)
+    );
+    let clusters = programs.iter().map(start_with_far_leader).collect::<Result<Vec<_>, _>>()?;
+    table.row(&format!("{case}: p50; p99, ms"), &clusters[0].network, |index| {
+        let figures = write(&clusters[index])?;
+        if clusters[index].leader()? == FAR_HOST { Ok(figures) } else { Err("the leader changed".into()) }
+    })?;
+    drop(clusters);
+
+    let placed = programs.iter().map(start_placed).collect::<Result<Vec<_>, _>>()?;
+    let title =
+        format!("{case}, `--leader-placement latency`: p50; p99, ms; seconds until the leadership moved");
+    table.row(&title, &uniform_network(2, REGION)?, |index| {
+        let Some((cluster, move_time)) = &placed[index] else { return Ok(Vec::new()) };
+        Ok([write(cluster)?, vec![move_time.as_secs_f64().round()]].concat())
+    })
+}
+
+fn start_with_far_leader(program: &Program) -> Result<Cluster, Failure> {
+    let network = uniform_network(3, FAR_ROUND_TRIP)?;
+    network.set_between(CLOSE_HOSTS[0], CLOSE_HOSTS[1], Link::with_round_trip(REGION));
+    let cluster = Cluster::start(program, network)?;
+    let leader = cluster.leader()?;
+    // The write returns once the far member has caught up.
+    cluster.with_client(FAR_HOST, async |client| client.put("ready".to_owned(), VALUE).await)?;
+    if leader != FAR_HOST {
+        let id = cluster.with_client(FAR_HOST, Client::member_id)?;
+        cluster.with_client(leader, async |client| client.move_leader(id).await)?;
+    }
+    Ok(cluster)
+}
+
+/// Starts a cluster with leader placement, and writes until a close member leads. Returns the cluster and the time that the move took,
+/// or `None` if the program has no leader placement.
+fn start_placed(program: &Program) -> Result<Option<(Cluster, Duration)>, Failure> {
+    if program.kind == Kind::Etcd {
+        return Ok(None);
+    }
+    let Some(program) = program.with_flag("leader-placement", "latency")? else { return Ok(None) };
+    let (cluster, begin) = (start_with_far_leader(&program)?, Instant::now());
+    while cluster.leader()? == FAR_HOST {
+        if begin.elapsed() > MOVE_TIMEOUT {
+            return Err(
+                format!("the far member of {} still leads after {MOVE_TIMEOUT:?}", program.name).into()
+            );
+        }
+        paced(&cluster, &CLOSE_HOSTS, Request::Write(VALUE), Duration::from_secs(1))?;
+    }
+    Ok(Some((cluster, begin.elapsed())))
+}

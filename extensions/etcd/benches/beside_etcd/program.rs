@@ -1,0 +1,68 @@
+//! [`Program`]: a server that accepts etcd's flags.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::Failure;
+use crate::options::Options;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    Quorate,
+    Etcd,
+}
+
+/// A server program under measurement.
+#[derive(Clone)]
+pub struct Program {
+    pub name: String,
+    pub kind: Kind,
+    pub path: PathBuf,
+    /// The flags that only this program gets.
+    pub flags: Vec<String>,
+}
+
+impl Program {
+    /// Returns each build of `quorate-etcd`, and etcd if it is installed. Prints their versions.
+    pub fn all(options: &Options) -> Result<Vec<Self>, Failure> {
+        let quorate = |(index, path): (usize, &PathBuf)| Self {
+            name: if index == 0 { "quorate-etcd".to_owned() } else { format!("quorate-etcd {}", index + 1) },
+            kind: Kind::Quorate,
+            path: path.clone(),
+            flags: vec![format!("--engine={}", options.engine)],
+        };
+        let mut programs: Vec<_> = options.quorate.iter().enumerate().map(quorate).collect();
+        let path = options.etcd.clone().unwrap_or_else(|| "etcd".into());
+        if options.etcd.is_some() || output(&path, "--version").is_ok() {
+            programs.push(Self { name: "etcd".to_owned(), kind: Kind::Etcd, path, flags: Vec::new() });
+        } else {
+            println!("etcd is not installed: the comparison with it is skipped");
+        }
+        println!();
+        for Self { name, path, .. } in &programs {
+            let version = output(path, "--version")?;
+            println!("* {name}: `{}`, {}", path.display(), version.lines().next().unwrap_or_default());
+        }
+        Ok(programs)
+    }
+
+    /// Returns this program with the flag `--name=value`, or `None` if its help does not list the flag.
+    pub fn with_flag(&self, name: &str, value: &str) -> Result<Option<Self>, Failure> {
+        let flags = [&self.flags[..], &[format!("--{name}={value}")]].concat();
+        Ok(output(&self.path, "--help")?.contains(name).then(|| Self { flags, ..self.clone() }))
+    }
+
+    /// Returns the approximate number of writes between 2 snapshots, with the program's default settings.
+    pub const fn writes_per_snapshot(&self, value_bytes: usize) -> usize {
+        match self.kind {
+            Kind::Quorate => (256 << 20) / value_bytes,
+            Kind::Etcd => 100_000,
+        }
+    }
+}
+
+fn output(program: &Path, flag: &str) -> Result<String, Failure> {
+    let output = Command::new(program).arg(flag).output();
+    let output = output.map_err(|error| format!("cannot run {}: {error}", program.display()))?;
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
