@@ -35,7 +35,7 @@
 //! |---|---|
 //! | [Custom storage](custom_storage), [custom transport](custom_transport), [custom engine](custom_engine) | what each must guarantee, and the test that proves it |
 //! | [Log format](log_format), [wire format](wire_format) | every byte on disk and between processes |
-//! | [Performance](performance), [Measurements](measurements), [Tuning](tuning) | how fast it is, what limits it, and what makes it faster |
+//! | [Performance](performance), [Tuning](tuning) | how fast it is, what limits it, and what makes it faster |
 
 /// Declares a module for each page. In the files, the links between pages lead to files. Here they lead to modules, because Markdown uses
 /// the first definition of a link, and these come before the page.
@@ -89,6 +89,5 @@ pages! {
     log_format "log-format",
     wire_format "wire-format",
     performance "performance",
-    measurements "measurements",
     tuning "tuning",
 }

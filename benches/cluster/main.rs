@@ -1,29 +1,21 @@
-//! Measures the throughput and latency of a cluster, and the baselines of the machine in the same run.
+//! Measures the throughput and latency of a cluster in one process, with closed-loop clients.
 //!
 //! `cargo bench --bench cluster` prints all tables. `-- --only durable --seconds 5` prints one table, with longer measurements.
-//! `-- --plots benches/plots` also draws the plots.
 
-mod apply_on;
 #[cfg(all(feature = "raft", feature = "multi-paxos"))]
 mod engines;
 mod faults;
-mod limits;
-mod plots;
 mod report;
 mod scaling;
 mod starts;
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 
 use benches::Failure;
-use benches::ceiling::Ceiling;
 use benches::clusters::{Cluster, PAYLOAD_BYTES};
-use benches::load::closed_loop;
-use benches::median::median;
-use plots::{Plot, Plots};
+use benches::sync_latency::sync_latency;
 use report::{header, median_of, row};
 
 /// Measures clusters in this process. Commands have 256 bytes unless a table states otherwise, and clients use the leader. By default, nodes
@@ -33,7 +25,7 @@ struct Options {
     /// Seconds of each measurement.
     #[arg(long, default_value_t = 2.0)]
     seconds: f64,
-    /// Number of rounds. The tables show medians. The durable cluster and its ceiling (the same I/O without a protocol) alternate.
+    /// Number of rounds. The tables show medians.
     #[arg(long, default_value_t = 3)]
     rounds: usize,
     /// The tables to print. All by default.
@@ -48,9 +40,6 @@ struct Options {
     /// Final number of log entries in the table `log-length`.
     #[arg(long, default_value_t = 10_000_000)]
     entries: u64,
-    /// Directory for SVG plots by number of clients, number of nodes, payload size and log length.
-    #[arg(long)]
-    plots: Option<PathBuf>,
     /// Ignored. `cargo bench` passes this flag to every benchmark.
     #[arg(long, hide = true)]
     bench: bool,
@@ -59,16 +48,12 @@ struct Options {
 /// A table that `--only` can select.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Table {
-    /// The latency of the disk and of loopback TCP, without a cluster.
-    Limits,
+    /// The latency of a sync, without a cluster.
+    Sync,
     /// Writes in memory.
     Memory,
-    /// The default of `apply_on`, compared with each explicit value.
-    Places,
     /// Writes over TCP with files.
     Durable,
-    /// Open-loop writes.
-    Open,
     /// Linearizable reads.
     Reads,
     /// Writes with a slow or stalled disk.
@@ -99,7 +84,6 @@ fn main() -> Result<(), Failure> {
         _ => tokio::runtime::Builder::new_multi_thread(),
     };
     let runtime = runtime.worker_threads(options.threads).enable_all().build()?;
-    let mut plots = Plots::default();
     let threads = options.threads;
     println!(
         "each measurement takes {time:?}; payload {PAYLOAD_BYTES} bytes; threads of the runtime: {threads}"
@@ -107,133 +91,52 @@ fn main() -> Result<(), Failure> {
     for table in Table::value_variants().iter().filter(|table| wanted(table)) {
         runtime.block_on(async {
             match table {
-                Table::Limits => limits(time),
-                Table::Memory => memory(&options.clients, rounds, time, &mut plots).await,
-                Table::Places => apply_on::print_table(rounds, time).await,
-                Table::Durable => durable(&options.clients, rounds, time, &mut plots).await,
-                Table::Open => open(time).await,
+                Table::Sync => bare_sync(time),
+                Table::Memory => {
+                    writes("writes, in memory", Cluster::in_memory(3).await?, &options, time).await
+                }
+                Table::Durable => {
+                    writes("writes, TCP and files", Cluster::durable(3).await?, &options, time).await
+                }
                 Table::Reads => reads(rounds, time).await,
                 Table::Faults => {
                     faults::slow_leader(time).await?;
                     faults::stalls(time).await
                 }
                 Table::Starts => starts::starts(rounds).await,
-                Table::Nodes => scaling::nodes(rounds, time, &mut plots).await,
-                Table::Payload => scaling::payload(rounds, time, &mut plots).await,
-                Table::LogLength => scaling::log_length(options.entries, time, &mut plots).await,
+                Table::Nodes => scaling::nodes(rounds, time).await,
+                Table::Payload => scaling::payload(rounds, time).await,
+                Table::LogLength => scaling::log_length(options.entries, time).await,
                 #[cfg(all(feature = "raft", feature = "multi-paxos"))]
                 Table::Engines => engines::print_table(rounds, time).await,
             }
         })?;
     }
-    options.plots.map_or(Ok(()), |dir| plots.draw(&dir))
+    Ok(())
 }
 
-/// Prints the latency of the disk and of loopback TCP, without a cluster.
-fn limits(time: Duration) -> Result<(), Failure> {
-    let dir = tempfile::tempdir()?;
-    println!("\n| limit of the machine | p50 ms | p99 ms | p99.9 ms |\n|---|---|---|---|");
-    for (name, latency) in [
-        ("write + fdatasync, 512 bytes, zero-filled file", limits::sync_latency(dir.path(), 1, time)?),
-        ("the same, three files at once", limits::sync_latency(tempfile::tempdir()?.path(), 3, time)?),
-        ("loopback round trip, 64 bytes", limits::loopback_round_trip(time)?),
-    ] {
-        println!(
-            "| {name} | {:.3} | {:.3} | {:.3} |",
-            latency.ms_at(0.5),
-            latency.ms_at(0.99),
-            latency.ms_at(0.999)
-        );
+/// Prints the latency of a sync, without a cluster.
+fn bare_sync(time: Duration) -> Result<(), Failure> {
+    println!("\n| write and fdatasync of 512 bytes | p50 ms | p99 ms | p99.9 ms |\n|---|---|---|---|");
+    for (name, files) in [("1 file", 1), ("3 files at once", 3)] {
+        let latency = sync_latency(tempfile::tempdir()?.path(), files, time)?;
+        let [p50, p99, p999] = [0.5, 0.99, 0.999].map(|quantile| latency.ms_at(quantile));
+        println!("| {name} | {p50:.3} | {p99:.3} | {p999:.3} |");
     }
     Ok(())
 }
 
-/// Prints the write throughput and latency of an in-memory cluster.
-#[allow(clippy::cast_precision_loss)] // an approximate value suffices
-async fn memory(clients: &[usize], rounds: usize, time: Duration, plots: &mut Plots) -> Result<(), Failure> {
-    let cluster = Cluster::in_memory(3).await?;
-    let writes = async |clients, batch| {
-        median_of(rounds, async || cluster.writes(clients, batch, PAYLOAD_BYTES, time).await).await
+/// Prints the write throughput and latency of `cluster`, and stops the cluster.
+async fn writes(title: &str, cluster: Cluster, options: &Options, time: Duration) -> Result<(), Failure> {
+    let measure = async |clients, batch| {
+        median_of(options.rounds, async || cluster.writes(clients, batch, PAYLOAD_BYTES, time).await).await
     };
-    header("writes, in memory");
-    let mut points = Vec::new();
-    for &clients in clients {
-        let figures = writes(clients, 1).await?;
-        points.push((clients as f64, figures.per_second));
-        row("one at a time", clients, figures);
+    header(title);
+    for &clients in &options.clients {
+        row("one at a time", clients, measure(clients, 1).await?);
     }
     for clients in [1, 64] {
-        row("64 at once", clients, writes(clients, BATCH).await?);
-    }
-    cluster.stop().await;
-    plots.series(Plot::Clients, "in memory", points);
-    Ok(())
-}
-
-/// Prints the write throughput and latency over TCP with files. Each round also measures a single sync and the [`Ceiling`].
-#[allow(clippy::cast_precision_loss)] // an approximate value suffices
-async fn durable(clients: &[usize], rounds: usize, time: Duration, plots: &mut Plots) -> Result<(), Failure> {
-    let dir = tempfile::tempdir()?;
-    let cluster = Cluster::durable(3).await?;
-    let ceiling = std::sync::Arc::new(Ceiling::start(dir.path()).await?);
-    println!(
-        "\n| writes, TCP and files: clients | per second | p50 | p99 | p99.9 ms | p50 / sync | ceiling per second | share of it | its p50 / sync | its p99 / p50 |"
-    );
-    println!("|---|---|---|---|---|---|---|---|---|---|");
-    let wanted = clients.iter().map(|clients| (*clients, 1)).chain([(64, BATCH)]);
-    let (mut cluster_points, mut ceiling_points) = (Vec::new(), Vec::new());
-    for (clients, batch) in wanted {
-        let mut figures: [Vec<f64>; 9] = Default::default();
-        for _ in 0..rounds {
-            let sync = limits::sync_latency(tempfile::tempdir()?.path(), 1, time / 4)?;
-            let measured = cluster.writes(clients, batch, PAYLOAD_BYTES, time).await?;
-            let bound = {
-                let ceiling = ceiling.clone();
-                closed_loop(clients * batch, time, 1, move |_| ceiling.write(vec![7; PAYLOAD_BYTES])).await?
-            };
-            let at = |quantile| measured.latency.ms_at(quantile);
-            let round = [
-                measured.per_second,
-                at(0.5),
-                at(0.99),
-                at(0.999),
-                at(0.5) / sync.ms_at(0.5),
-                bound.per_second,
-                measured.per_second / bound.per_second,
-                bound.latency.ms_at(0.5) / sync.ms_at(0.5),
-                bound.latency.ms_at(0.99) / bound.latency.ms_at(0.5),
-            ];
-            figures.iter_mut().zip(round).for_each(|(figures, figure)| figures.push(figure));
-        }
-        let [rate, p50, p99, p999, syncs, bound, share, bound_syncs, bound_tail] =
-            figures.map(|figures| median(&figures));
-        if batch == 1 {
-            cluster_points.push((clients as f64, rate));
-            ceiling_points.push((clients as f64, bound));
-        }
-        let name = if batch == 1 { clients.to_string() } else { format!("{clients}, {batch} at once") };
-        println!(
-            "| {name} | {rate:.0} | {p50:.3} | {p99:.3} | {p999:.3} | {syncs:.1} | {bound:.0} | {:.0} % | {bound_syncs:.1} | {bound_tail:.1} |",
-            100.0 * share
-        );
-    }
-    cluster.stop().await;
-    if let Some(ceiling) = std::sync::Arc::into_inner(ceiling) {
-        ceiling.stop();
-    }
-    plots.series(Plot::Clients, "TCP and files", cluster_points);
-    plots.series(Plot::Clients, "ceiling (TCP, files)", ceiling_points);
-    Ok(())
-}
-
-/// Prints the latency of open-loop writes at 10, 50 and 80 % of the closed-loop throughput.
-async fn open(time: Duration) -> Result<(), Failure> {
-    let cluster = Cluster::durable(3).await?;
-    // In a very short measurement, a slow disk may complete no write.
-    let peak_rate = cluster.writes(256, 1, PAYLOAD_BYTES, time).await?.per_second.max(1.0);
-    header("writes, TCP and files, at a share of the rate of 256 closed-loop clients");
-    for share in [0.1, 0.5, 0.8] {
-        row(&format!("{:.0} %", 100.0 * share), 0, &cluster.writes_at(peak_rate * share, time).await?);
+        row("64 at once", clients, measure(clients, BATCH).await?);
     }
     cluster.stop().await;
     Ok(())

@@ -30,7 +30,7 @@ fn multi_paxos(bencher: Bencher<'_, '_>, in_flight: usize) {
 /// Measures rounds that each commit `in_flight` commands.
 fn commit<E: Engine>(bencher: Bencher<'_, '_>, in_flight: usize) {
     let command = Bytes::from(vec![7; PAYLOAD]);
-    let mut trio = Trio::<E, true>::start(&command).expect("a leader is elected");
+    let mut trio = Trio::<E>::start(&command).expect("a leader is elected");
     let (mut proposed, before) = (0, trio.committed());
     bencher.counter(ItemsCount::new(in_flight)).bench_local(|| {
         proposed += in_flight as u64;

@@ -6,8 +6,6 @@
 mod engines;
 mod records;
 #[cfg(any(feature = "raft", feature = "multi-paxos"))]
-#[path = "../shared/trio.rs"]
-#[allow(unreachable_pub, reason = "`benches/peers` exports these items")]
 mod trio;
 
 use divan::AllocProfiler;

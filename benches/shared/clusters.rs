@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
 use super::Failure;
-use super::load::{Outcome, closed_loop, open_loop};
+use super::load::{Outcome, closed_loop};
 use super::sink::Sink;
 use super::slow_disk::{DiskFaults, SlowDisk};
 
@@ -142,16 +142,6 @@ impl Cluster {
         let commands = batch as f64;
         outcome.per_second *= commands;
         Ok(outcome)
-    }
-
-    /// Measures open-loop writes at the leader, at `rate` writes per second.
-    pub async fn writes_at(&self, rate: f64, time: Duration) -> Result<Outcome, Failure> {
-        let (leader, command) = (self.leader().clone(), command(PAYLOAD_BYTES)?);
-        let outcome = open_loop(rate, time, move || {
-            let written = leader.propose(command.clone());
-            async move { written.await.map(drop) }
-        });
-        Ok(outcome.await?)
     }
 
     /// Measures closed-loop linearizable reads at the leader.

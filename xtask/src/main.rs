@@ -22,7 +22,7 @@ use clap::{Args, Parser};
 use crate::project::Project;
 use crate::steps::Tier;
 
-/// Runs the checks and the benchmarks of quorate.
+/// Runs the checks of quorate.
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask")]
 enum Task {
@@ -30,9 +30,6 @@ enum Task {
     Ci(Selection),
     /// Runs the steps that a release must pass, including those of `ci`.
     Full(Selection),
-    /// Runs a benchmark that needs several programs.
-    #[command(subcommand)]
-    Bench(bench::Benchmark),
     /// Runs one step in this process. The runner starts a process for each step.
     #[command(hide = true)]
     Step { name: String },
@@ -70,7 +67,6 @@ fn run(task: Task) -> Result<ExitCode> {
     match task {
         Task::Ci(selection) => selection.run(Tier::Ci),
         Task::Full(selection) => selection.run(Tier::Full),
-        Task::Bench(benchmark) => benchmark.run(&Project::open()?).map(|()| ExitCode::SUCCESS),
         Task::Step { name } => Ok(runner::run_here(&Project::open()?, steps::named(&name)?)),
     }
 }

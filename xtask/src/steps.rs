@@ -77,8 +77,8 @@ const STEPS: &[Step] = &[
     step(Full, Foreground, "redis-clients", foreign::redis_clients, "redis-py, node-redis and ioredis against quorate-kv"),
     step(Full, Foreground, "etcd-clients", foreign::etcd_clients, "etcdctl and 3 client libraries against quorate-etcd and etcd"),
     step(Full, Foreground, "kubernetes", foreign::kubernetes, "Kubernetes on members of quorate-etcd that are killed and paused"),
-    step(Full, Foreground, "benchmarks", bench::smoke::ours, "each benchmark of the workspace runs briefly"),
-    step(Full, Foreground, "benchmarks-peers", bench::smoke::peers, "each comparison with another library or server runs briefly"),
+    step(Full, Foreground, "benchmarks", bench::ours, "each benchmark of the workspace runs briefly"),
+    step(Full, Foreground, "benchmarks-peers", bench::peers, "each comparison with another library runs briefly"),
     step(Full, Foreground, "seeded-bugs-all", simulation::all_seeded_bugs, "every seeded bug must be caught"),
     step(Full, Foreground, "file-systems", foreign::file_systems, "quorate-kv on 10 file systems, in a virtual machine"),
 ];

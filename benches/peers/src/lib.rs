@@ -1,20 +1,14 @@
-//! Compares quorate with other libraries in one harness: the same process, payload and clients, in interleaved rounds.
+//! Compares quorate with other libraries.
 //!
-//! * [`cluster`]: 3 in-memory nodes in one process, with openraft 0.9 and 0.10, and with quorate on Raft and on Multi-Paxos.
-//! * [`engines`]: 3 protocol cores without a runtime, with raft-rs, omnipaxos and quorate's engines.
-//! * [`wal`]: the throughput and damage detection of durable logs, with raft-engine, okaywal, storage-file and a raw file.
+//! * [`cluster`]: latency against the rate of writes, for 3 processes of quorate and of openraft on an emulated network.
+//! * [`wal`]: the damage detection of durable logs, with raft-engine, okaywal and storage-file.
 
-#[path = "../../shared/ceiling.rs"]
-pub mod ceiling;
+#[cfg(target_os = "linux")]
 pub mod cluster;
-pub mod engines;
-#[path = "../../shared/load.rs"]
-pub mod load;
-#[path = "../../shared/median.rs"]
-pub mod median;
-pub mod rounds;
-#[path = "../../shared/sink.rs"]
-mod sink;
+#[path = "../../shared/process.rs"]
+pub mod process;
+#[path = "../../shared/sync_latency.rs"]
+pub mod sync_latency;
 pub mod wal;
 
 /// An error that ends a benchmark.

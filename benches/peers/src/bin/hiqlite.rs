@@ -15,7 +15,8 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use hiqlite::rusqlite::Connection;
 use hiqlite::{Client, LogSync, Node, NodeConfig, Param};
-use quorate_peers::{Failure, load};
+use quorate_load::closed_loop;
+use quorate_peers::Failure;
 
 const SECRET: &str = "the secret of the benchmark";
 
@@ -134,8 +135,7 @@ async fn measure(options: Options) -> Result<(), Failure> {
         }
     };
     let outcome =
-        load::closed_loop(accounts::CLIENTS, Duration::from_secs_f64(options.seconds), 1, transaction)
-            .await?;
+        closed_loop(accounts::CLIENTS, Duration::from_secs_f64(options.seconds), 1, transaction).await?;
     println!(
         "{:.0} transactions/s, with a p99 latency of {:.1} ms",
         outcome.per_second,

@@ -1,191 +1,226 @@
-//! Compares the write throughput of clusters of 3 in-memory nodes in one process. Clients write to the leader.
+//! Measures latency against the rate of writes, for quorate and for openraft.
+//!
+//! Each system runs as 3 processes on an emulated network, with synced logs on one disk and the same [state machine](table). The load
+//! generator runs in the leader's process. The steps of the 2 ladders alternate. Every member takes a snapshot in the middle of every step.
+//! After a step, all members of the system must reach the same state.
 
-pub mod bare;
+pub mod member;
 mod openraft;
-pub mod openraft09;
-pub mod openraft10;
-pub mod ours;
+mod ours;
+mod table;
 
-use std::future::Future;
-use std::sync::Arc;
-use std::sync::mpsc;
-use std::thread;
-use std::time::Duration;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use quorate::{MultiPaxos, Raft};
-use tokio::runtime::{Builder, Runtime};
-use tokio::sync::oneshot;
+use clap::{Args, ValueEnum};
+use quorate_load::{Ladder, Latency, Report, Series, Step};
+use quorate_network::{Link, Network};
+use serde::{Deserialize, Serialize};
 
 use crate::Failure;
-use crate::load::{Outcome, closed_loop};
-use crate::median::median;
-use crate::rounds::{Rounds, rate};
+use crate::process::Process;
+use crate::sync_latency::sync_latency;
+use member::{Request, Setup};
+use table::COMMAND_BYTES;
 
-/// A cluster under test: a handle of the leader that keeps all 3 nodes alive.
-pub trait Cluster: Clone + Send + Sync + 'static {
-    /// Starts 3 nodes on the current runtime, and waits for the first write. Each log retains `log_entries_max` commands.
-    fn start(log_entries_max: usize) -> impl Future<Output = Result<Self, Failure>>;
-    /// Writes one command, and waits for the state machine's response.
-    fn write(&self, command: Bytes) -> impl Future<Output = Result<(), Failure>> + Send;
-    /// Writes `count` copies of a command with the system's best batching API, and waits for all responses.
-    fn write_many(&self, command: Bytes, count: usize) -> impl Future<Output = Result<(), Failure>> + Send;
-    /// Stops the nodes after all 3 have applied everything. A system must not gain throughput by leaving a follower behind.
-    fn stop(self) -> impl Future<Output = Result<(), Failure>>;
+const MEMBERS: usize = 3;
+/// Timeout for an election, and for the members to reach the same state.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The options of the comparison.
+#[derive(Args)]
+pub struct Options {
+    /// Round trips between the members, in milliseconds.
+    #[arg(long, value_delimiter = ',', default_values_t = [0.2, 2.0, 60.0])]
+    round_trips: Vec<f64>,
+    /// Writes per second of the steps. A ladder ends at its knee.
+    #[arg(long, value_delimiter = ',', default_values_t = [1_000, 8_000, 32_000, 64_000, 128_000, 256_000, 512_000, 1_024_000])]
+    rates: Vec<u32>,
+    /// Number of final steps that search for the highest rate within the latency bound.
+    #[arg(long, default_value_t = 2)]
+    bisections: usize,
+    /// Measured seconds of each step.
+    #[arg(long, default_value_t = 2.5)]
+    seconds: f64,
+    /// The bound on the p99 latency is the round trip plus this number of milliseconds.
+    #[arg(long, default_value_t = 50)]
+    bound_margin: u64,
+    /// Number of runtime threads in each member.
+    #[arg(long, default_value_t = 1)]
+    threads: usize,
+    /// Skips the writes after which quorate's log reuses its files. The figures then include the filling of new files.
+    #[arg(long)]
+    cold: bool,
+    /// Sets openraft's `broadcast_submitted_on_append`, which trades batching for latency.
+    #[arg(long)]
+    openraft_early_broadcast: bool,
+    /// The systems to measure.
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = [System::Quorate, System::Openraft])]
+    only: Vec<System>,
+    /// The directory for the logs, which must be on a real disk.
+    #[arg(long, default_value_os_t = std::env::temp_dir())]
+    dir: PathBuf,
+    /// Writes the plot to this SVG file.
+    #[arg(long)]
+    plot: Option<PathBuf>,
+    /// Writes all results to this JSON file.
+    #[arg(long)]
+    json: Option<PathBuf>,
 }
 
-/// The parameters of a comparison.
-#[derive(Clone, Copy)]
-pub struct Plan {
-    pub rounds: usize,
-    pub time: Duration,
-    pub payload: usize,
-    pub threading: Threading,
+/// A library under test.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+enum System {
+    Quorate,
+    Openraft,
 }
 
-/// The assignment of nodes and clients to threads.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Threading {
-    /// Nodes and clients share one thread.
-    SharedThread,
-    /// The clients run on one thread, and the nodes on another.
-    SeparateThreads,
-    /// The setup of openraft's own benchmark: the clients run on one thread, and the nodes on a runtime with this number of workers.
-    LikeOpenraft(usize),
-}
-
-impl Threading {
-    /// Builds the runtime for the nodes.
-    fn nodes(self) -> Result<Runtime, Failure> {
+impl System {
+    const fn name(self) -> &'static str {
         match self {
-            Self::SharedThread | Self::SeparateThreads => one_thread(),
-            Self::LikeOpenraft(workers) => {
-                Ok(Builder::new_multi_thread().worker_threads(workers).enable_all().build()?)
+            Self::Quorate => "quorate",
+            Self::Openraft => "openraft 0.10.2",
+        }
+    }
+}
+
+/// Prints a Markdown section for each round trip, and writes the plot.
+pub fn compare(options: &Options) -> Result<(), Failure> {
+    println!(
+        "Synced writes of {COMMAND_BYTES} bytes at the leader; {MEMBERS} processes on one disk; steps of {} s.",
+        options.seconds
+    );
+    let mut reports = Vec::new();
+    for &round_trip_ms in &options.round_trips {
+        reports.push(measure(round_trip_ms, options)?);
+        if let Some(file) = &options.plot {
+            std::fs::write(file, quorate_load::plot(&reports)?)?;
+        }
+        if let Some(file) = &options.json {
+            std::fs::write(file, serde_json::to_string_pretty(&reports)?)?;
+        }
+    }
+    Ok(())
+}
+
+/// Runs the ladders at one round trip, on new clusters.
+fn measure(round_trip_ms: f64, options: &Options) -> Result<Report, Failure> {
+    let round_trip = Duration::try_from_secs_f64(round_trip_ms / 1e3)?;
+    let duration = Duration::try_from_secs_f64(options.seconds)?;
+    // TCP needs several round trips to open its congestion window after a pause.
+    let warm_up = (duration / 5).max(round_trip * 20);
+    let bound = round_trip + Duration::from_millis(options.bound_margin);
+    let (network, directory) = (Network::new(MEMBERS)?, tempfile::tempdir_in(&options.dir)?);
+    network.set_all(Link::with_round_trip(round_trip));
+    let title = format!("Round trip of {round_trip_ms} ms");
+    println!("\n### {title}\n");
+    print_baselines(&network, directory.path(), duration / 2)?;
+
+    let start = |system: &System| Cluster::start(*system, &network, directory.path(), options);
+    let mut clusters = options.only.iter().map(start).collect::<Result<Vec<_>, _>>()?;
+    let series = options.only.iter().map(|system| Series::new(system.name())).collect();
+    let mut report = Report::new(title, bound, series);
+    let ladder = Ladder::of(options.rates.iter().copied(), bound).bisections(options.bisections);
+    while report.series.iter().any(|series| ladder.next_rate(series).is_some()) {
+        for (cluster, series) in clusters.iter_mut().zip(&mut report.series) {
+            if let Some(rate) = ladder.next_rate(series) {
+                let step = cluster.step(rate, warm_up, duration);
+                series.steps.push(step.map_err(|error| format!("{} at {rate}/s: {error}", series.name))?);
             }
         }
     }
-
-    /// Returns the number of commands that each system's log retains. On one thread no follower lags, and a longer log only causes CPU cache
-    /// misses. On several threads, a follower may need older entries to catch up.
-    fn log_entries_max(self) -> usize {
-        match self {
-            Self::SharedThread | Self::SeparateThreads => 16_384,
-            Self::LikeOpenraft(_) => 262_144,
-        }
-    }
-
-    /// Returns the number of clients and the commands per call for the row that measures batches.
-    fn batches(self) -> (usize, usize) {
-        match self {
-            Self::SharedThread | Self::SeparateThreads => (64, 64),
-            Self::LikeOpenraft(_) => (4096, 4),
-        }
-    }
-
-    fn name(self) -> String {
-        match self {
-            Self::SharedThread => "one current-thread runtime".to_owned(),
-            Self::SeparateThreads => "clients on a runtime of their own".to_owned(),
-            Self::LikeOpenraft(workers) => format!("clients on one thread, nodes on a runtime of {workers}"),
-        }
-    }
+    println!("{report}");
+    Ok(report)
 }
 
-fn one_thread() -> Result<Runtime, Failure> {
-    Ok(Builder::new_current_thread().enable_all().build()?)
+/// Prints the latency of the disk and of the network without a cluster.
+fn print_baselines(network: &Network, directory: &Path, time: Duration) -> Result<(), Failure> {
+    let (mut round_trips, begin) = (Latency::default(), Instant::now());
+    while round_trips.count() == 0 || begin.elapsed() < time {
+        round_trips.record(network.round_trip(0, 1)?);
+    }
+    let syncs = sync_latency(directory, MEMBERS, time)?;
+    for (name, latency) in [("Bare round trip", round_trips), ("Bare sync, 3 files at once", syncs)] {
+        let [p50, p99, p999] = [0.5, 0.99, 0.999].map(|quantile| latency.ms_at(quantile));
+        println!(
+            "* {name}: p50 {p50:.2} ms, p99 {p99:.2} ms, p99.9 {p999:.2} ms; {} samples",
+            latency.count()
+        );
+    }
+    println!();
+    Ok(())
 }
 
-/// The error message for a read of compacted entries. The error ends the run.
-const ENTRIES_COMPACTED: &str = "a lagging node needs entries that were compacted";
-/// Maximum time after the last write until every node has applied all entries.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+/// The processes of one system.
+struct Cluster(Vec<Process>);
 
-/// The sampling interval for latency: each client times 1 request in 8.
-const TIMED: usize = 8;
+impl Cluster {
+    fn start(
+        system: System,
+        network: &Network,
+        directory: &Path,
+        options: &Options,
+    ) -> Result<Self, Failure> {
+        let address = |host| SocketAddr::from((network.address(host), 7000 + system as u16));
+        let start = |host: usize| {
+            let setup = Setup {
+                system,
+                id: host as u64 + 1,
+                addresses: (1..).zip((0..MEMBERS).map(address)).collect(),
+                directory: directory.join(format!("{}-{host}", system as u8)),
+                threads: options.threads,
+                openraft_early_broadcast: options.openraft_early_broadcast,
+            };
+            let argument = serde_json::to_string(&setup)?;
+            network.run_on(host, || Process::start([argument]))?
+        };
+        let mut cluster = Self((0..MEMBERS).map(start).collect::<Result<_, _>>()?);
+        if system == System::Quorate && !options.cold {
+            cluster.leader()?.ask(Request::Preload)?;
+        }
+        cluster.settle()?;
+        Ok(cluster)
+    }
 
-/// Starts a cluster, measures closed-loop writes with `batch` commands per call, and stops the cluster.
-fn measure<C: Cluster>(plan: Plan, clients: usize, batch: usize) -> Result<Outcome, Failure> {
-    let command = Bytes::from(vec![7; plan.payload]);
-    let drive = move |cluster: C| {
-        let cluster = Arc::new(cluster);
-        closed_loop(clients, plan.time, TIMED, move |_| {
-            let (cluster, command) = (cluster.clone(), command.clone());
-            async move {
-                if batch == 1 {
-                    cluster.write(command).await
-                } else {
-                    cluster.write_many(command, batch).await
-                }
+    /// Waits for a leader that has committed a write.
+    fn leader(&mut self) -> Result<&mut Process, Failure> {
+        let begin = Instant::now();
+        while begin.elapsed() < SETTLE_TIMEOUT {
+            if let Some(leader) = self.ask_all(&Request::WriteIfLeader)?.iter().position(|it| it == "true") {
+                return Ok(&mut self.0[leader]);
             }
-        })
-    };
-    let log_entries_max = plan.threading.log_entries_max();
-    if plan.threading == Threading::SharedThread {
-        return one_thread()?.block_on(async {
-            let cluster = C::start(log_entries_max).await?;
-            let outcome = drive(cluster.clone()).await?;
-            cluster.stop().await?;
-            Ok(outcome)
-        });
+            sleep(POLL_INTERVAL);
+        }
+        Err("no leader commits a write".into())
     }
-    let (started, handle) = mpsc::channel();
-    let (stop, stopped) = oneshot::channel::<()>();
-    let nodes = thread::spawn(move || -> Result<(), Failure> {
-        plan.threading.nodes()?.block_on(async {
-            let cluster = C::start(log_entries_max).await?;
-            started.send(cluster.clone())?;
-            let _ = stopped.await;
-            cluster.stop().await?;
-            Ok(())
-        })
-    });
-    let outcome =
-        handle.recv().map_err(Into::into).and_then(|cluster| one_thread()?.block_on(drive(cluster)));
-    drop(stop);
-    nodes.join().map_err(|_| "the thread of the nodes panicked")??;
-    outcome
-}
 
-type Measure = fn(Plan, usize, usize) -> Result<Outcome, Failure>;
+    /// Waits until all writes and snapshots have ended, and all members have the same state.
+    fn settle(&mut self) -> Result<(), Failure> {
+        self.leader()?;
+        let begin = Instant::now();
+        loop {
+            let digests = self.ask_all(&Request::Digest)?;
+            if digests.iter().all(|digest| *digest == digests[0]) {
+                return Ok(());
+            }
+            if begin.elapsed() > SETTLE_TIMEOUT {
+                return Err(format!("the states of the members differ: {digests:?}").into());
+            }
+            sleep(POLL_INTERVAL);
+        }
+    }
 
-const CONTESTANTS: [(&str, Measure); 5] = [
-    ("openraft 0.9.26", measure::<openraft09::Nodes>),
-    ("openraft 0.10.2", measure::<openraft10::Nodes>),
-    ("quorate, raft", measure::<ours::Nodes<Raft>>),
-    ("quorate, multi-paxos", measure::<ours::Nodes<MultiPaxos>>),
-    ("tasks without a protocol", measure::<bare::Tasks>),
-];
+    fn step(&mut self, rate: u32, warm_up: Duration, duration: Duration) -> Result<Step, Failure> {
+        self.ask_all(&Request::SnapshotAfter(warm_up + duration / 2))?;
+        let step = serde_json::from_str(&self.leader()?.ask(Request::Step { rate, warm_up, duration })?)?;
+        self.settle()?;
+        Ok(step)
+    }
 
-/// Prints the throughput of each system and the ratios, with a row for each number of clients and a row for batches.
-pub fn table(plan: Plan, clients: &[usize]) -> Result<(), Failure> {
-    let names = CONTESTANTS.map(|(name, _)| name);
-    println!(
-        "\nWrites per second: three nodes in one process, in memory, {} bytes, {}; median of {} rounds of {:?}\n",
-        plan.payload,
-        plan.threading.name(),
-        plan.rounds,
-        plan.time
-    );
-    println!(
-        "| clients | {} | raft / better openraft | multi-paxos / better openraft | tasks / better openraft | raft / tasks |",
-        names.join(" | ")
-    );
-    println!("|---|{}", "---|".repeat(names.len() + 4));
-    let row = |name: String, clients: usize, batch: usize| -> Result<(), Failure> {
-        let mut p50 = vec![Vec::new(); names.len()];
-        let rounds = Rounds::run(&names, plan.rounds, |contestant| {
-            let outcome = CONTESTANTS[contestant].1(plan, clients, batch)?;
-            p50[contestant].push(outcome.latency.ms_at(0.5));
-            Ok(outcome.per_second * batch as f64)
-        })?;
-        let cell = |it: usize| format!("{} ({:.3} ms)", rate(rounds.median(it)), median(&p50[it]));
-        let cells: Vec<String> = (0..names.len()).map(cell).collect();
-        let pairs: [(usize, &[usize]); 4] = [(2, &[0, 1]), (3, &[0, 1]), (4, &[0, 1]), (2, &[4])];
-        let ratios = pairs.map(|(ours, theirs)| format!("{:.2}", rounds.ratio(ours, theirs)));
-        println!("| {name} | {} | {} |", cells.join(" | "), ratios.join(" | "));
-        Ok(())
-    };
-    clients.iter().try_for_each(|clients| row(clients.to_string(), *clients, 1))?;
-    let (clients, batch) = plan.threading.batches();
-    row(format!("{clients}, each {batch} commands at once"), clients, batch)
+    fn ask_all(&mut self, request: &Request) -> Result<Vec<String>, Failure> {
+        self.0.iter_mut().map(|member| member.ask(request)).collect()
+    }
 }

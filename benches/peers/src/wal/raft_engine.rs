@@ -4,9 +4,9 @@ use std::path::Path;
 
 use ::raft_engine::{Config, Engine as Inner, LogBatch, MessageExt, ReadableSize, RecoveryMode};
 use bytes::Bytes;
-use raft_rs::eraftpb::Entry;
+use raft_proto::eraftpb::Entry;
 
-use super::{Log, Opened, PAYLOAD, payload};
+use super::{Log, Opened};
 use crate::Failure;
 
 const GROUP: u64 = 1;
@@ -43,28 +43,6 @@ fn open_with(dir: &Path, change: impl FnOnce(&mut Config)) -> Opened<Engine> {
     let last = entries.last().map_or(0, |entry| entry.index);
     let found = entries.into_iter().map(|entry| entry.data).collect();
     Ok((Engine { inner, batch: LogBatch::default(), last }, found))
-}
-
-/// Opens a log with the default configuration, which creates new files until it has 10 GiB.
-pub fn open(dir: &Path) -> Opened<Engine> {
-    open_with(dir, |_| {})
-}
-
-/// Opens a log with prefilled, recycled files. Appends past the first file, which is not prefilled.
-pub fn open_prefilled(dir: &Path) -> Opened<Engine> {
-    const FIRST_FILE_BYTES: usize = 128 << 20;
-    let (mut engine, found) = open_with(dir, |config| {
-        config.target_file_size = ReadableSize(FIRST_FILE_BYTES as u64);
-        config.enable_log_recycle = true;
-        config.prefill_for_recycle = true;
-        config.prefill_limit = Some(ReadableSize::mb(512));
-    })?;
-    let bodies: Vec<Bytes> = (0..1024).map(payload).collect();
-    for _ in 0..=FIRST_FILE_BYTES / (bodies.len() * PAYLOAD) {
-        let entries = engine.batch(&bodies)?;
-        engine.append(entries)?;
-    }
-    Ok((engine, found))
 }
 
 /// Opens a log with small files, for the benchmark that corrupts the files and checks for silently lost entries.

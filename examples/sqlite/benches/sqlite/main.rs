@@ -5,9 +5,6 @@
 #[path = "../../../../benches/shared/accounts.rs"]
 mod accounts;
 mod cluster;
-#[allow(dead_code, unreachable_pub, reason = "this benchmark uses only the closed loop")]
-#[path = "../../../../benches/shared/load.rs"]
-mod load;
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -19,6 +16,7 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use quorate::ReadLevel;
 use quorate::machine::Payload;
+use quorate_load as load;
 use replicated_sqlite::{Command, Sqlite, Statement};
 use rusqlite::Connection;
 use tokio::task::JoinHandle;

@@ -1,10 +1,9 @@
-//! [`Trio`]: 3 engines in one thread, driven as `node` drives them. `benches/peers` includes this file by path.
+//! [`Trio`]: 3 engines in one thread, driven as `node` drives them.
 //!
 //! Every write is durable at once, and the messages that wait for it are then sent. The commit index is piggybacked on the next entries.
 
 use std::collections::VecDeque;
 use std::error::Error;
-use std::marker::PhantomData;
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::{
@@ -46,8 +45,8 @@ struct Network<M> {
 /// The entries of one message. Each receiver gets its own copy, as it would from the network.
 type Block = Vec<Entry>;
 
-/// A cluster of 3 engines without a runtime. If `BATCHED` is true, the commands of a round share one entry.
-pub struct Trio<E: Engine, const BATCHED: bool> {
+/// A cluster of 3 engines without a runtime. The commands of a round share one entry.
+pub(crate) struct Trio<E: Engine> {
     members: Vec<Member<E>>,
     network: Network<E::Message>,
     command: Bytes,
@@ -57,12 +56,11 @@ pub struct Trio<E: Engine, const BATCHED: bool> {
     leader: usize,
     now: Time,
     sequence: u64,
-    mode: PhantomData<E>,
 }
 
-impl<E: Engine, const BATCHED: bool> Trio<E, BATCHED> {
+impl<E: Engine> Trio<E> {
     /// Starts 3 engines, and runs them until a leader is elected. Each round will propose `command`.
-    pub fn start(command: &Bytes) -> Result<Self, Failure> {
+    pub(crate) fn start(command: &Bytes) -> Result<Self, Failure> {
         let now = Time(1_000_000_000);
         let initial_members = Membership::of_voters((1..=3).map(NodeId))?;
         let member = |id: u64| {
@@ -104,7 +102,6 @@ impl<E: Engine, const BATCHED: bool> Trio<E, BATCHED> {
             leader: 0,
             now,
             sequence: 0,
-            mode: PhantomData,
         };
         for _ in 0..100_000 {
             trio.now = trio.now + std::time::Duration::from_millis(1);
@@ -124,21 +121,12 @@ impl<E: Engine, const BATCHED: bool> Trio<E, BATCHED> {
     }
 
     /// Proposes the command `count` times at the leader, and delivers all messages. Followers learn the final commit index in the next round.
-    pub fn round(&mut self, count: usize) -> Result<(), Failure> {
-        let (entries, commands_per_entry) = if BATCHED { (1, count) } else { (count, 1) };
-        for _ in 0..entries {
-            let body = if commands_per_entry == 1 {
-                self.single_body.clone()
-            } else {
-                self.batch_body(commands_per_entry)?
-            };
-            self.sequence += 1;
-            let proposal =
-                ProposalId { node: NodeId(1), incarnation: Incarnation(1), sequence: self.sequence };
-            let entry =
-                Entry::new(EntryKind::Commands, commands_per_entry as u32, proposal, LogTime::ZERO, body);
-            self.step(self.leader, Event::Propose(entry));
-        }
+    pub(crate) fn round(&mut self, count: usize) -> Result<(), Failure> {
+        let body = if count == 1 { self.single_body.clone() } else { self.batch_body(count)? };
+        self.sequence += 1;
+        let proposal = ProposalId { node: NodeId(1), incarnation: Incarnation(1), sequence: self.sequence };
+        let entry = Entry::new(EntryKind::Commands, count as u32, proposal, LogTime::ZERO, body);
+        self.step(self.leader, Event::Propose(entry));
         self.deliver_all();
         Ok(())
     }
@@ -153,12 +141,12 @@ impl<E: Engine, const BATCHED: bool> Trio<E, BATCHED> {
     }
 
     /// Returns the number of commands that the leader has committed.
-    pub fn committed(&self) -> u64 {
+    pub(crate) fn committed(&self) -> u64 {
         self.members[self.leader].commands
     }
 
     /// Drops the applied entries, as a service with snapshots does. Without compaction, touching fresh memory would take most of the time.
-    pub fn compact(&mut self) {
+    pub(crate) fn compact(&mut self) {
         for member in &mut self.members {
             // A node that has applied nothing keeps its whole log.
             let first_kept = member.applied.max(member.first);

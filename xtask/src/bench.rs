@@ -1,15 +1,14 @@
 //! The steps that run each benchmark briefly, to show that it still works.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use xshell::cmd;
 
-use super::{Effort, summary};
-use crate::project::Project;
+use crate::project::{Project, Skipped, require};
 use crate::suites::TestBuild;
 
 /// The benchmarks of the workspace, with their options.
 const OURS: [(&str, &str); 13] = [
-    ("cluster", "--seconds 0.05 --rounds 1 --entries 20000 --plots {plots}"),
+    ("cluster", "--seconds 0.05 --rounds 1 --entries 20000"),
     ("costs", "--seconds 0.05"),
     ("troubled", "--seconds 1 --rounds 1"),
     ("snapshot", "--mebibytes 4 --rounds 1"),
@@ -27,25 +26,21 @@ const OURS: [(&str, &str); 13] = [
 /// Runs the benchmarks of the workspace.
 pub(crate) fn ours(project: &Project) -> Result<()> {
     let TestBuild { sh, arguments, .. } = TestBuild::new(project)?;
-    let (arguments, plots) = (&arguments, sh.create_temp_dir()?);
+    let arguments = &arguments;
     for (name, options) in OURS {
-        let plots = plots.path().to_string_lossy();
-        let options = options.split_whitespace().map(|option| option.replace("{plots}", &plots));
+        let options = options.split_whitespace();
         cmd!(sh, "cargo test -q {arguments...} --bench {name} -- {options...}").run()?;
     }
     Ok(())
 }
 
-/// Runs the benchmarks of `benches/peers`, and renders the summary from their output.
+/// Runs the benchmarks of `benches/peers`. The comparison of clusters needs root.
 pub(crate) fn peers(project: &Project) -> Result<()> {
     let sh = project.shell()?;
-    let run = || cmd!(sh, "cargo run -q --locked --manifest-path benches/peers/Cargo.toml");
-    run().args(["--", "wal", "--batches", "16", "--seconds", "0.05", "--rounds", "1"]).run()?;
-    run().args(["--", "damage", "--step", "997"]).run()?;
-    run().args(["--bin", "allocations", "--", "--commands", "1024"]).run()?;
-
-    let directory = sh.create_dir(project.target().join("xtask/summary"))?;
-    summary::measure(project, &sh, Effort::Smoke, &directory)?;
-    println!("{}", summary::render(&directory)?);
+    let run = || cmd!(sh, "cargo run -q --locked --manifest-path benches/peers/Cargo.toml --");
+    run().args(["damage", "--step", "997"]).run()?;
+    require(&sh, &["ip", "nsenter"])?;
+    ensure!(cmd!(sh, "id -u").read()? == "0", Skipped("the emulated network needs root".to_owned()));
+    run().args("cluster --round-trips 2 --rates 100,200 --seconds 0.5 --cold".split(' ')).run()?;
     Ok(())
 }

@@ -1,0 +1,100 @@
+//! A member of openraft, with a [synced log](log), [pipelined TCP](network) and [synced snapshots](machine).
+//!
+//! The member never restarts, so it writes what a recovery would need, but reads none of it.
+
+mod log;
+mod machine;
+mod network;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use openraft::{BasicNode, Config, Raft, SnapshotPolicy};
+use serde::{Deserialize, Serialize};
+use tokio::net::TcpListener;
+
+use super::member::{Member, Setup};
+use super::table::COMMAND_BYTES;
+use crate::Failure;
+use log::Log;
+use machine::Machine;
+
+/// A command with a reference-counted payload.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Command(Bytes);
+
+impl fmt::Display for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} bytes", self.0.len())
+    }
+}
+
+openraft::declare_raft_types!(
+    /// The openraft type configuration of this cluster.
+    pub(super) Types:
+        D = Command,
+        R = (),
+        Node = BasicNode,
+);
+
+type Node = Raft<Types, Machine>;
+
+struct Running {
+    node: Node,
+    machine: Machine,
+}
+
+pub(super) async fn start(setup: &Setup) -> Result<impl Member, Failure> {
+    // The election timeouts and the sizes of the log are quorate's defaults.
+    let config = Config {
+        // Also the timeout of an RPC, so it must exceed the longest round trip.
+        heartbeat_interval: 250,
+        election_timeout_min: 1000,
+        election_timeout_max: 2000,
+        install_snapshot_timeout: 10_000,
+        max_payload_entries: 4096,
+        snapshot_policy: SnapshotPolicy::LogsSinceLast((64 << 20) / COMMAND_BYTES as u64),
+        max_in_snapshot_log_to_keep: (16 << 20) / COMMAND_BYTES as u64,
+        broadcast_submitted_on_append: Some(setup.openraft_early_broadcast),
+        ..Config::default()
+    };
+    std::fs::create_dir_all(&setup.directory)?;
+    let listener = TcpListener::bind(setup.addresses[&setup.id]).await?;
+    let (log, machine) = (Log::create(&setup.directory)?, Machine::new(setup.directory.clone()));
+    let node =
+        Raft::new(setup.id, Arc::new(config.validate()?), network::Dialer, log, machine.clone()).await?;
+    tokio::spawn(network::serve(listener, node.clone()));
+    if setup.id == 1 {
+        let members = setup.addresses.iter().map(|(id, address)| (*id, BasicNode::new(address)));
+        node.initialize(members.collect::<BTreeMap<_, _>>()).await?;
+    }
+    Ok(Arc::new(Running { node, machine }))
+}
+
+impl Member for Arc<Running> {
+    fn is_leader(&self) -> bool {
+        self.node.is_leader()
+    }
+
+    async fn write(self, command: Bytes) -> Result<(), Failure> {
+        Ok(self.node.client_write(Command(command)).await.map(drop)?)
+    }
+
+    async fn snapshot(&self) -> Result<(), Failure> {
+        let applied = self.machine.applied();
+        // openraft ignores the trigger while it builds an earlier snapshot.
+        while self.machine.snapshot_log_id() < applied {
+            self.node.trigger().snapshot().await?;
+            let wait = self.node.wait(Some(Duration::from_secs(1)));
+            let _ = wait.metrics(|metrics| metrics.snapshot >= applied, "a snapshot").await;
+        }
+        Ok(())
+    }
+
+    async fn digest(&self) -> Result<(u64, u32), Failure> {
+        Ok(self.machine.digest())
+    }
+}
