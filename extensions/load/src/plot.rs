@@ -118,7 +118,7 @@ struct LogAxis(Vec<f64>);
 
 impl LogAxis {
     /// The number of round values above which only powers of 10 get a label.
-    const LABELS_MAX: usize = 8;
+    const LABELS_MAX: usize = 7;
 
     fn around(values: impl Iterator<Item = f64>) -> Self {
         let (low, high) = values.fold((f64::MAX, f64::MIN), |(low, high), it| (low.min(it), high.max(it)));
