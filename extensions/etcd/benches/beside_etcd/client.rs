@@ -7,8 +7,8 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 use prost::Message;
 use quorate_etcd::wire::{
-    CompactionRequest, CompactionResponse, MoveLeaderRequest, MoveLeaderResponse, PutRequest, PutResponse,
-    RangeRequest, RangeResponse, StatusRequest, StatusResponse, WatchRequest, WatchResponse,
+    CompactionRequest, CompactionResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
+    StatusRequest, StatusResponse, WatchRequest, WatchResponse,
 };
 use tokio::task::JoinSet;
 use tonic::client::Grpc;
@@ -52,24 +52,9 @@ impl Client {
         Ok(client.unary(Request::new(request), path, ProstCodec::default()).await?.into_inner())
     }
 
-    async fn status(&self) -> Result<StatusResponse, Failure> {
-        self.call("/etcdserverpb.Maintenance/Status", StatusRequest {}).await
-    }
-
-    /// Returns the ID of the connected member.
-    pub async fn member_id(&self) -> Result<u64, Failure> {
-        Ok(self.status().await?.header.ok_or("a response has no header")?.member_id)
-    }
-
-    /// Transfers the leadership from the connected member to the member `target_id`.
-    pub async fn move_leader(&self, target_id: u64) -> Result<(), Failure> {
-        let request = MoveLeaderRequest { target_id };
-        self.call::<_, MoveLeaderResponse>("/etcdserverpb.Maintenance/MoveLeader", request).await.map(drop)
-    }
-
     /// Returns true if the connected member is the leader, or is available under a leaderless engine.
     pub async fn leads(&self) -> Result<bool, Failure> {
-        let status = self.status().await?;
+        let status: StatusResponse = self.call("/etcdserverpb.Maintenance/Status", StatusRequest {}).await?;
         let is_leader = status.header.is_some_and(|header| header.member_id == status.leader);
         Ok(is_leader || status.leader == 0 && status.errors.is_empty())
     }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use quorate_network::{Link, Network};
 use tempfile::TempDir;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::client::Client;
 use crate::program::Program;
@@ -133,6 +133,17 @@ impl Cluster {
             thread::sleep(Duration::from_millis(10));
         }
         Err(format!("no member of {name} leads: {}", self.last_log_line(0)).into())
+    }
+
+    /// Waits until a write through the member on `host` succeeds. Then that member has a leader, and has caught up.
+    pub fn wait_for_write(&self, host: usize) -> Result<(), Failure> {
+        self.with_client(host, async |client| {
+            let write = || timeout(Duration::from_secs(2), client.put("ready".to_owned(), &[]));
+            while !matches!(write().await, Ok(Ok(_))) {
+                sleep(Duration::from_millis(10)).await;
+            }
+            Ok(())
+        })
     }
 
     fn last_log_line(&self, host: usize) -> String {

@@ -45,11 +45,8 @@ pub fn measure(table: &mut Table<'_>, fault: Fault) -> Result<(), Failure> {
     let programs = table.programs;
     table.row(&title, &uniform_network(2, REGION)?, |index| {
         let cluster = Cluster::start(&programs[index], uniform_network(3, REGION)?)?;
-        // A write through each member shows that all members follow the leader.
         cluster.leader()?;
-        for host in 0..cluster.network.hosts() {
-            cluster.with_client(host, async |client| client.put("ready".to_owned(), VALUE).await)?;
-        }
+        (0..cluster.network.hosts()).try_for_each(|host| cluster.wait_for_write(host))?;
         let leader = cluster.leader()?;
         let inject = || match fault {
             Fault::Isolation => {

@@ -2,18 +2,21 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_network::Link;
+use quorate_load::OpenLoop;
+use quorate_network::{Link, Network};
 
-use crate::client::{Client, VALUE};
+use crate::client::VALUE;
 use crate::cluster::{Cluster, uniform_network};
 use crate::program::{Kind, Program};
-use crate::requests::{PACED_RATE, Request, paced};
+use crate::requests::{PACED_RATE, Request, open_loop, paced};
 use crate::table::Table;
 use crate::{Failure, REGION, milliseconds};
 
 const FAR_HOST: usize = 0;
 const CLOSE_HOSTS: [usize; 2] = [1, 2];
 const FAR_ROUND_TRIP: Duration = Duration::from_millis(80);
+/// Maximum number of elections that are forced to make the far member the leader.
+const ELECTIONS_MAX: usize = 10;
 /// Timeout for the leadership to move to a close member.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -45,18 +48,31 @@ pub fn measure(table: &mut Table<'_>) -> Result<(), Failure> {
     })
 }
 
-fn start_with_far_leader(program: &Program) -> Result<Cluster, Failure> {
-    let network = uniform_network(3, FAR_ROUND_TRIP)?;
+fn set_links(network: &Network) {
+    network.set_all(Link::with_round_trip(FAR_ROUND_TRIP));
     network.set_between(CLOSE_HOSTS[0], CLOSE_HOSTS[1], Link::with_round_trip(REGION));
+}
+
+/// Starts a cluster in which the far member has won an election. A transfer by the operator would suspend leader placement.
+fn start_with_far_leader(program: &Program) -> Result<Cluster, Failure> {
+    let network = Network::new(3)?;
+    set_links(&network);
     let cluster = Cluster::start(program, network)?;
-    let leader = cluster.leader()?;
-    // The write returns once the far member has caught up.
-    cluster.with_client(FAR_HOST, async |client| client.put("ready".to_owned(), VALUE).await)?;
-    if leader != FAR_HOST {
-        let id = cluster.with_client(FAR_HOST, Client::member_id)?;
-        cluster.with_client(leader, async |client| client.move_leader(id).await)?;
+    for _ in 0..ELECTIONS_MAX {
+        cluster.leader()?;
+        (0..cluster.network.hosts()).try_for_each(|host| cluster.wait_for_write(host))?;
+        let leader = cluster.leader()?;
+        if leader == FAR_HOST {
+            return Ok(cluster);
+        }
+        // The close follower misses a write, so that it cannot win a Raft election.
+        cluster.network.set_between(CLOSE_HOSTS[0], CLOSE_HOSTS[1], Link::CUT);
+        cluster.wait_for_write(leader)?;
+        cluster.network.isolate(leader);
+        cluster.wait_for_write(FAR_HOST)?;
+        set_links(&cluster.network);
     }
-    Ok(cluster)
+    Err(format!("the far member of {} has lost {ELECTIONS_MAX} elections", program.name).into())
 }
 
 /// Starts a cluster with leader placement, and writes until a close member leads. Returns the cluster and the time that the move took,
@@ -73,7 +89,8 @@ fn start_placed(program: &Program) -> Result<Option<(Cluster, Duration)>, Failur
                 format!("the far member of {} still leads after {MOVE_TIMEOUT:?}", program.name).into()
             );
         }
-        paced(&cluster, &CLOSE_HOSTS, Request::Write(VALUE), Duration::from_secs(1))?;
+        let load = OpenLoop::new(Duration::from_secs(1));
+        open_loop(&cluster, &CLOSE_HOSTS, Request::Write(VALUE), load, PACED_RATE)?;
     }
     Ok(Some((cluster, begin.elapsed())))
 }
