@@ -6,7 +6,7 @@ pub use client::{ClientConfig, ClientListenerConfig};
 #[doc(inline)]
 pub use consensus_api::{OptionError, Timing};
 #[doc(inline)]
-pub use node::{ApplyOn, HostConfig, NodeConfig, SnapshotSource};
+pub use node::{ApplyOn, HostConfig, LeaderPlacement, NodeConfig, SnapshotSource};
 #[cfg(feature = "multi-paxos")]
 #[doc(inline)]
 pub use paxos::MultiPaxosConfig;

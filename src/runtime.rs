@@ -7,6 +7,6 @@
 pub use consensus_api::{ClusterId, ClusterName, Role, StoreId};
 #[doc(inline)]
 pub use node::{
-    Choice as EngineChoice, ClusterVersion, NoStorage, NoTransport, Node, Removal, SessionAnswer,
-    StoreRefusal, Upgrade,
+    Choice as EngineChoice, ClusterVersion, LeaderMove, MoveReason, NoStorage, NoTransport, Node,
+    PlacementReason, PlacementStatus, Removal, SessionAnswer, StoreRefusal, Upgrade,
 };

@@ -81,8 +81,9 @@ pub use memory_log::{MemoryLog, MemoryReader};
 pub use outbox::{Delivery, Outbox, OutboxQueue};
 #[doc(inline)]
 pub use replica::{
-    AdminRequest, ApplyOn, ClusterVersion, NodeConfig, ReadLevel, Removal, SessionAnswer, SnapshotSource,
-    Status, StoreRefusal, Upgrade,
+    AdminRequest, ApplyOn, ClusterVersion, LeaderMove, LeaderPlacement, MoveReason, NodeConfig,
+    PlacementReason, PlacementStatus, ReadLevel, Removal, SessionAnswer, SnapshotSource, Status,
+    StoreRefusal, Upgrade,
 };
 // The released paths of the items in `low_level`.
 #[doc(hidden)]

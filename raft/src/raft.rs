@@ -202,6 +202,10 @@ impl Engine for Raft {
         self.timers.is_replica_reachable(peer.last_response.0, peer.contact.0)
     }
 
+    fn priority(&self) -> u8 {
+        self.options.priority
+    }
+
     fn may_rest(&self) -> bool {
         self.is_idle()
     }

@@ -125,6 +125,12 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
         Some(true)
     }
 
+    /// Returns this member's priority, if the engine transfers leadership by priorities of its own. The node's leader placement never moves
+    /// leadership to a member with a lower value. The default is 0.
+    fn priority(&self) -> u8 {
+        0
+    }
+
     /// Returns whether this replica may quiesce, because heartbeats would change nothing.
     ///
     /// That is the case if the replica is a leader or follows a leader, its whole log is committed, and no request is in progress. A leader

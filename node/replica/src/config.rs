@@ -1,6 +1,7 @@
 //! [`NodeConfig`]: the options of a node, with their defaults and ranges.
 
 use std::collections::BTreeMap;
+use std::str::FromStr;
 use std::time::Duration;
 
 use consensus_api::{FlowLimits, OptionError, SessionOp, StartError, Timing, options, record};
@@ -14,6 +15,8 @@ const FRAME_BYTES_MIN: usize = 64 << 10;
 const LABELS_MAX: usize = 16;
 /// Maximum size in bytes of the keys and values of all labels of a member.
 const LABEL_BYTES_MAX: usize = 1024;
+/// The label that names a member's zone.
+const ZONE_LABEL: &str = "zone";
 
 /// The place where the state machine runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -35,6 +38,31 @@ pub enum SnapshotSource {
     /// no follower can, or if the chosen follower is unreachable or reports no progress for 4 times `election_timeout_min`. An engine
     /// without a leader ignores this setting.
     Follower,
+}
+
+/// The rule that places leadership among the voters of the highest rank. Zone and priority determine the rank.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub enum LeaderPlacement {
+    /// Leadership moves only to a voter of a higher rank. This is the default.
+    #[default]
+    Rank,
+    /// Leadership also moves to the voter of equal rank with the lowest estimated write latency. The gain must be at least 20 % and 2 ms,
+    /// for 3 times `election_timeout_min`. Each voter then measures its round trips to all members, twice per `election_timeout_min`.
+    Latency,
+}
+
+impl FromStr for LeaderPlacement {
+    type Err = &'static str;
+
+    /// Parses `rank` or `latency`.
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "rank" => Ok(Self::Rank),
+            "latency" => Ok(Self::Latency),
+            _ => Err("write rank or latency"),
+        }
+    }
 }
 
 options! {
@@ -119,6 +147,15 @@ options! {
         /// The labels of this member, such as a client address or a zone: at most 16, with 1 KiB of keys and values in total. The member
         /// records them in the log. See [`StateMachine::members_changed`](consensus_api::StateMachine::members_changed).
         labels: BTreeMap<String, String> = [BTreeMap::new()] in [any],
+        /// The zone that should have the leader. A voter whose label `zone` equals its own `preferred_zone` ranks above all other voters,
+        /// whatever their `leader_priority`. Use the same value on all members. An engine without a leader ignores this option.
+        preferred_zone: Option<String> = [None] in [any],
+        /// This member's priority as a leader. Leadership moves to the voter with the highest priority that is reachable and has caught up.
+        /// An engine without a leader ignores this option.
+        leader_priority: u8 = [0] in [0 ..= 255],
+        /// Whether leadership also moves to where writes are quickest. Use the same value on all members. An engine without a leader ignores
+        /// this option.
+        leader_placement: LeaderPlacement = [LeaderPlacement::Rank] in [any],
         /// Seed for the random election timeouts. By default the seed is random.
         seed: Option<u64> = [None] in [0 ..],
     }
@@ -144,6 +181,38 @@ impl NodeConfig {
     pub fn label(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.labels.insert(key.into(), value.into());
         self
+    }
+
+    /// Sets the label `zone`, which [`preferred_zone`](Self#structfield.preferred_zone) refers to.
+    #[must_use]
+    pub fn zone(self, zone: impl Into<String>) -> Self {
+        self.label(ZONE_LABEL, zone)
+    }
+
+    /// Returns whether any option of leader placement is set.
+    pub(crate) fn has_placement(&self) -> bool {
+        self.leader_priority > 0
+            || self.preferred_zone.is_some()
+            || self.leader_placement != LeaderPlacement::Rank
+    }
+
+    pub(crate) fn is_in_preferred_zone(&self) -> bool {
+        self.preferred_zone.is_some() && self.labels.get(ZONE_LABEL) == self.preferred_zone.as_ref()
+    }
+
+    /// Returns the warning about placement options that have no effect. `can_transfer` says whether the engine transfers leadership.
+    pub(crate) fn placement_warning(&self, can_transfer: bool) -> Option<&'static str> {
+        if self.has_placement() && !can_transfer {
+            Some(
+                "this engine cannot transfer leadership, so leader_priority, preferred_zone and leader_placement have no effect; remove them",
+            )
+        } else if self.preferred_zone.is_some() && !self.labels.contains_key(ZONE_LABEL) {
+            Some(
+                "preferred_zone is set, but this member has no zone, so it counts as outside the preferred zone; set its zone",
+            )
+        } else {
+            None
+        }
     }
 
     /// Returns the heartbeat interval and the election timeouts.

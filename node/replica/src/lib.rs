@@ -29,6 +29,7 @@ mod fixtures;
 mod message;
 mod origin;
 mod panics;
+mod placement_status;
 mod read_level;
 mod replica;
 mod reply;
@@ -38,9 +39,10 @@ mod status;
 // The stable interface, which `quorate-node` exports.
 pub use applier::{Applier, PointInTime};
 pub use cluster_version::{ClusterVersion, Upgrade};
-pub use config::{ApplyOn, NodeConfig, SnapshotSource};
+pub use config::{ApplyOn, LeaderPlacement, NodeConfig, SnapshotSource};
 pub use message::admin_request::AdminRequest;
 pub use message::description::describe;
+pub use placement_status::{LeaderMove, MoveReason, PlacementReason, PlacementStatus};
 pub use read_level::ReadLevel;
 pub use replica::{
     Action, ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, LoadPurpose, OutgoingFrame, Outputs, Replica,

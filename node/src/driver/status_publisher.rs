@@ -6,7 +6,7 @@ use consensus_api::{Engine, EngineStatus, Generation, Index, NodeId, PeerConnect
 use replica::{RUNTIME_GONE, Replica, SHUT_DOWN, Status, Upgrade};
 use tokio::sync::watch;
 
-use crate::handle::shared_status::SharedStatus;
+use crate::handle::shared_status::{SharedStatus, StatusDetails};
 
 /// Publishes a node's [`Status`] at a limited rate.
 pub(crate) struct StatusPublisher {
@@ -25,7 +25,7 @@ pub(crate) struct StatusPublisher {
 /// The sending ends of the watch channels that the handles read.
 struct StatusChannel {
     status: watch::Sender<Status>,
-    upgrade: watch::Sender<Upgrade>,
+    details: watch::Sender<StatusDetails>,
 }
 
 /// The parts of a status that are compared to detect a change.
@@ -35,8 +35,8 @@ struct StatusKey {
     applied: Index,
     snapshot: Index,
     warnings: u64,
-    /// The counter of changes in the members' versions.
-    upgrades: u64,
+    /// The counters of changes in the members' versions and in leader placement.
+    details: (u64, u64),
     /// The counter of the transport's connection events.
     connections: u64,
 }
@@ -48,7 +48,7 @@ impl StatusKey {
             applied: replica.applied_index(),
             snapshot: replica.snapshot_index(),
             warnings: replica.noted(),
-            upgrades: replica.upgrade_changes(),
+            details: (replica.upgrade_changes(), replica.placement_changes()),
             connections,
         }
     }
@@ -72,9 +72,9 @@ const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 impl StatusPublisher {
     /// Returns a publisher, and the receivers for the node's handles.
     pub(crate) fn new(status: Status, upgrade: Upgrade) -> (Self, SharedStatus) {
-        let channel =
-            StatusChannel { status: watch::Sender::new(status), upgrade: watch::Sender::new(upgrade) };
-        let shared = SharedStatus::new(channel.status.subscribe(), channel.upgrade.subscribe());
+        let details = watch::Sender::new(StatusDetails { upgrade, placement: None });
+        let channel = StatusChannel { status: watch::Sender::new(status), details };
+        let shared = SharedStatus::new(channel.status.subscribe(), channel.details.subscribe());
         (
             Self {
                 channel,
@@ -115,7 +115,7 @@ impl StatusPublisher {
         };
         self.stale = published != current;
         let is_urgent =
-            published.generation() != current.generation() || published.upgrades != current.upgrades;
+            published.generation() != current.generation() || published.details != current.details;
         let due = self.stale && (now >= self.next || is_urgent);
         if due {
             self.publish(replica, transport, now, current);
@@ -139,8 +139,9 @@ impl StatusPublisher {
         published: StatusKey,
     ) {
         self.next = now + PUBLISH_INTERVAL;
-        if self.published.is_none_or(|before| before.upgrades != published.upgrades) {
-            self.channel.upgrade.send_replace(replica.upgrade());
+        if self.published.is_none_or(|before| before.details != published.details) {
+            let (upgrade, placement) = (replica.upgrade(), replica.leader_placement());
+            self.channel.details.send_replace(StatusDetails { upgrade, placement });
         }
         self.channel.set(status_of(replica, transport.peers()));
         self.published = Some(published);

@@ -112,6 +112,9 @@ impl<S: StateMachine, D> Node<S, D> {
 
     /// Transfers leadership to `to`, or to a member that the leader chooses. Writes wait meanwhile, for at most 1 election timeout.
     ///
+    /// A completed transfer suspends [leader placement](Self::leader_placement) for 300 times `election_timeout_min`, or until the leader
+    /// changes again. It does not suspend Raft's own `priority`.
+    ///
     /// # Errors
     /// [`Error::Refused`] with the reason why the leader stays. [`Error::OutcomeUnknown`] after a timeout.
     pub async fn transfer_leadership(&self, to: Option<NodeId>) -> Result<(), Error> {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use consensus_api::{ClusterId, Error, NodeId, StateMachine};
-use replica::{Status, Upgrade};
+use replica::{PlacementStatus, Status, Upgrade};
 use tokio::sync::watch;
 
 use crate::handle::Node;
@@ -12,6 +12,14 @@ impl<S: StateMachine, D> Node<S, D> {
     /// Returns the progress of a rolling upgrade: the agreed version, and the members that run an older version than this node.
     pub fn upgrade(&self) -> Upgrade {
         self.shared.status.upgrade(Upgrade::clone)
+    }
+
+    /// Returns why the leader is where it is, and how leadership last moved. [`watch`](Self::watch) signals each change.
+    ///
+    /// Returns `None` if this node sets none of [`leader_priority`](crate::NodeConfig#structfield.leader_priority), `preferred_zone` and
+    /// `leader_placement`, unless it leads a member that does. Returns `None` with an engine that has no leader.
+    pub fn leader_placement(&self) -> Option<PlacementStatus> {
+        self.shared.status.placement()
     }
 
     /// Returns the node's status. The role and the leader are current, and the indexes lag by at most 5 ms.

@@ -1,23 +1,36 @@
 //! [`SharedStatus`]: the handles' view of the status that a node publishes.
 
-use replica::{Status, Upgrade};
+use replica::{PlacementStatus, Status, Upgrade};
 use tokio::sync::watch;
 
-/// Receivers of a node's [`Status`] and [`Upgrade`]. Each new upgrade is followed by a new status, so handles watch only the status.
+/// The state that a node publishes beside its [`Status`], whose fields are fixed.
+pub(crate) struct StatusDetails {
+    pub(crate) upgrade: Upgrade,
+    pub(crate) placement: Option<PlacementStatus>,
+}
+
+/// Receivers of a node's [`Status`] and [`StatusDetails`]. New details are followed by a new status, so handles watch only the status.
 ///
-/// The two channels have separate locks, because a watcher may ask for the upgrade while it borrows the status.
+/// The two channels have separate locks, because a watcher may ask for the details while it borrows the status.
 pub(crate) struct SharedStatus {
     status: watch::Receiver<Status>,
-    upgrade: watch::Receiver<Upgrade>,
+    details: watch::Receiver<StatusDetails>,
 }
 
 impl SharedStatus {
-    pub(crate) const fn new(status: watch::Receiver<Status>, upgrade: watch::Receiver<Upgrade>) -> Self {
-        Self { status, upgrade }
+    pub(crate) const fn new(
+        status: watch::Receiver<Status>,
+        details: watch::Receiver<StatusDetails>,
+    ) -> Self {
+        Self { status, details }
     }
 
     pub(crate) fn upgrade<T>(&self, read: impl FnOnce(&Upgrade) -> T) -> T {
-        read(&self.upgrade.borrow())
+        read(&self.details.borrow().upgrade)
+    }
+
+    pub(crate) fn placement(&self) -> Option<PlacementStatus> {
+        self.details.borrow().placement
     }
 
     pub(crate) fn read<T>(&self, read: impl FnOnce(&Status) -> T) -> T {

@@ -6,4 +6,5 @@ pub(crate) mod description;
 pub(crate) mod digest;
 pub(crate) mod hello;
 pub(crate) mod peer_message;
+pub(crate) mod placement;
 pub(crate) mod state_checksum;

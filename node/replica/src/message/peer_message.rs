@@ -15,6 +15,7 @@ use crate::message::admin_request::{AdminOutcome, AdminRequest};
 use crate::message::attachment::Attachment;
 pub(crate) use crate::message::peer_message::clocks::{ClockMessage, ClockReading};
 pub(crate) use crate::message::peer_message::verdict::StoreVerdict;
+use crate::message::placement::PlacementMessage;
 use crate::message::state_checksum::StateChecksum;
 
 /// Flag in the first byte of a frame's head: the head ends with the first entry's header, and the frame's body begins with that entry's
@@ -58,8 +59,9 @@ pub(crate) enum PeerMessage<M> {
     /// A store that replaces the damaged store `lost` requests readmission.
     Readmit { lost: StoreId },
     /// The sender's version. `asks` requests the receiver's version. `schema` is the digest of the sender's command schema, or 0 if that is
-    /// unknown. Release 0.1.0 reads this message as a verdict for another store, and drops it.
-    Version { version: ClusterVersion, asks: bool, schema: u32 },
+    /// unknown. Release 0.1.0 reads this message as a verdict for another store, and drops it. `supports_placement` says whether the
+    /// sender can decode a [`Placement`](Self::Placement).
+    Version { version: ClusterVersion, asks: bool, schema: u32, supports_placement: bool },
     /// The checksum of the sender's initial state. Release 0.1.0 reads this message as a verdict for another store, and drops it.
     StateChecksum(StateChecksum),
     /// Durable states of the store `of`, in the body. For the sender's own store, they are its history. For another store, the body is the
@@ -73,6 +75,8 @@ pub(crate) enum PeerMessage<M> {
     PayloadSchema(PayloadSchema),
     /// A learner's applied index, for its leader. It is sent only in a cluster with an ID, because earlier versions cannot decode it.
     Applied(Index),
+    /// A message of leader placement.
+    Placement(PlacementMessage),
 }
 
 /// A peer message that does not come from the engine.
@@ -137,6 +141,7 @@ impl<M: Message> PeerMessage<M> {
             | Self::Readmit { .. }
             | Self::MembersWanted
             | Self::Applied(_)
+            | Self::Placement(_)
             | Self::Members(_)
             | Self::PayloadSchema(_)
             | Self::StateChecksum(_)
@@ -177,6 +182,7 @@ impl<M: Message> PeerMessage<M> {
             Self::PayloadSchema(_) => 18,
             // 19 is a bundle between hosts.
             Self::Applied(_) => 20,
+            Self::Placement(message) => message.kind(),
         }
     }
 
@@ -246,6 +252,7 @@ impl<M: Message> PeerMessage<M> {
             Self::PayloadSchema(schema) => out.put_slice(&schema.encode()),
             Self::Applied(index) => out.put_u64_le(index.0),
             Self::Clocks(message) => message.encode(out),
+            Self::Placement(message) => message.encode(out),
             Self::Readmit { lost } => out.put_u128_le(lost.0),
             Self::StoreVerdict { asked, verdict } => {
                 out.put_u128_le(asked.0);
@@ -254,7 +261,9 @@ impl<M: Message> PeerMessage<M> {
             Self::Hello => version::put_hello(out),
             Self::StateChecksum(state) => version::put_state(out, *state),
             Self::DurableStates { of } => version::put_store(out, *of),
-            Self::Version { version, asks, schema } => version::put(out, *version, *asks, *schema),
+            Self::Version { version, asks, schema, supports_placement } => {
+                version::put(out, *version, *asks, *schema, *supports_placement);
+            }
         }
     }
 
@@ -285,12 +294,7 @@ impl<M: Message> PeerMessage<M> {
             3 => Self::ForwardRefused {
                 incarnation: Incarnation(from.try_get_u64_le()?),
                 sequence: from.try_get_u64_le()?,
-                reason: match from.try_get_u8()? {
-                    1 => ForwardRefusal::NotLeader,
-                    2 => ForwardRefusal::ClockAhead,
-                    3 => ForwardRefusal::StorageFull,
-                    _ => return Err(MessageError("unknown reason")),
-                },
+                reason: get_refusal(from)?,
             },
             4 => clocks::get_read(from)?,
             5 => clocks::get_read_response(from)?,
@@ -344,9 +348,20 @@ impl<M: Message> PeerMessage<M> {
             }
             18 => return Ok(Self::PayloadSchema(PayloadSchema::decode(from))),
             20 => Self::Applied(Index(from.try_get_u64_le()?)),
+            21 => Self::Placement(PlacementMessage::decode_report(from)?),
+            22 => Self::Placement(PlacementMessage::decode_from_leader(from)?),
             _ => return Err(MessageError("unknown kind")),
         };
         if from.has_remaining() { Err(MessageError("bytes are left over")) } else { Ok(message) }
+    }
+}
+
+fn get_refusal(from: &mut Bytes) -> Result<ForwardRefusal, MessageError> {
+    match from.try_get_u8()? {
+        1 => Ok(ForwardRefusal::NotLeader),
+        2 => Ok(ForwardRefusal::ClockAhead),
+        3 => Ok(ForwardRefusal::StorageFull),
+        _ => Err(MessageError("unknown reason")),
     }
 }
 

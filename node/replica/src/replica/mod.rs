@@ -14,6 +14,7 @@ mod log_time;
 pub(crate) mod members;
 pub(crate) mod outputs;
 pub(crate) mod per_incarnation;
+mod placement;
 mod proposing;
 pub(crate) mod quiescence;
 mod recovery;
@@ -43,6 +44,7 @@ use crate::replica::context::{Context, move_all};
 use crate::replica::log::LogState;
 use crate::replica::log_time::LogClock;
 use crate::replica::members::steady::WatchedMembers;
+use crate::replica::placement::Placement;
 use crate::replica::quiescence::Activity;
 use crate::replica::requests::Requests;
 use crate::replica::requests::proposals::InternalProposal;
@@ -80,6 +82,8 @@ pub struct Replica<E: Engine, P, R> {
     requests: Requests<P, R>,
     /// Set while the state machine has a timer, or this node has to announce its labels.
     scheduled: Option<Box<Scheduled>>,
+    /// Set if this node has options of leader placement, or leads a member that has them.
+    placement: Option<Box<Placement>>,
     log_clock: LogClock,
     transfers: SnapshotTransfers,
     members: WatchedMembers<E::Options>,
@@ -208,6 +212,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             if !self.members.is_steady() || !self.requests.proposals.is_idle() {
                 self.propose_queued();
             }
+        }
+        if self.placement.is_some() {
+            self.advance_placement();
         }
         if !self.requests.reads.has_no_work() {
             self.begin_reads();

@@ -39,6 +39,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 self.cx.send_with(leader, &message, Attachment::of(&entry), forwards);
                 continue;
             }
+            self.count_writes(&entry);
             self.step(Event::Propose(entry));
             if self.stopped.is_some() || self.cx.engine_status.generation != generation {
                 return;
@@ -81,6 +82,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if self.log.disk_space.is_full() {
             return refuse(proposal, ForwardRefusal::StorageFull, &mut self.cx);
         }
+        self.count_writes(&entry);
         self.step(Event::Propose(with_log_time(entry, time)));
     }
 

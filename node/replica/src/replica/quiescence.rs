@@ -54,7 +54,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Returns whether the replica can quiesce: nothing is in progress, and only a request would cause new work.
     pub fn can_quiesce(&self) -> bool {
-        self.is_idle() && self.engine.may_rest() && !self.is_version_pending()
+        self.is_idle()
+            && self.engine.may_rest()
+            && !self.is_version_pending()
+            && !self.placement.as_ref().is_some_and(|placement| placement.is_moving(self.cx.now))
     }
 
     /// Returns whether nothing is in progress outside the engine.

@@ -17,6 +17,7 @@ use crate::replica::members::Members;
 use crate::replica::members::bootstrap::Bootstrap;
 use crate::replica::members::steady::WatchedMembers;
 use crate::replica::outputs::Outputs;
+use crate::replica::placement::Placement;
 use crate::replica::requests::Requests;
 use crate::replica::rollback::RollbackGuard;
 use crate::replica::snapshot_transfer::SnapshotTransfers;
@@ -73,6 +74,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             None => write_initial_members(&mut summary, &initial_members, &mut effects),
         }
         warn_of_other_members(&summary, &initial_members, &mut warnings);
+        warnings.extend(config.placement_warning(E::CAPABILITIES.leadership_transfer).map(str::to_owned));
         let (marked, restored) = check_snapshot(identity.node, &summary, snapshot.as_ref())?;
         let engine = E::recover(setup, &summary)?;
         let members = Members::recover(
@@ -89,6 +91,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             apply: Apply::recover(&config, restored),
             requests: Requests::new(&identity, &config),
             scheduled: None,
+            placement: Placement::of(&config).filter(|_| E::CAPABILITIES.leadership_transfer),
             log_clock: LogClock::default(),
             transfers: SnapshotTransfers::new(config.election_timeout_min),
             members: WatchedMembers::new(members),

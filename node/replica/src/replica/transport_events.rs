@@ -227,7 +227,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             PeerMessage::PayloadSchema(schema) => {
                 self.members.versions.schemas.record_schema(self.cx.now, from, schema);
             }
-            PeerMessage::Version { version, asks, schema } => {
+            PeerMessage::Placement(message) => self.placement_received(from, message),
+            PeerMessage::Version { version, asks, schema, supports_placement } => {
+                self.placement.iter_mut().for_each(|it| it.version_received(from, supports_placement));
                 self.members.version_received(from, version, schema, asks, cx);
             }
             PeerMessage::StoreQuery

@@ -1,8 +1,12 @@
 //! Golden bytes of the peer messages, and decoding of damaged messages.
 
+use std::time::Duration;
+
 use consensus_api::{Entry, EntryKind, LogTime, PROTOCOL_VERSION, ProposalId, Time, record};
 
 use super::*;
+use crate::message::placement::{Rank, Report};
+use crate::placement_status::{LeaderMove, MoveReason, PlacementReason, PlacementStatus};
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct TestMessage(u8);
@@ -43,12 +47,12 @@ fn golden() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
             "0b 737461746573206f662073746f72653a 02 07000000000000000000000000000000",
         ),
         (
-            PeerMessage::Version { version, asks: false, schema: 4 },
+            PeerMessage::Version { version, asks: false, schema: 4, supports_placement: false },
             "0b 76657273696f6e206f66206e6f64653a 02 01000000 02000000 00000000 04000000",
         ),
         (
-            PeerMessage::Version { version, asks: true, schema: 0 },
-            "0b 76657273696f6e206f66206e6f64653a 02 01000000 02000000 01000000 00000000",
+            PeerMessage::Version { version, asks: true, schema: 0, supports_placement: true },
+            "0b 76657273696f6e206f66206e6f64653a 02 01000000 02000000 01010000 00000000",
         ),
         (
             PeerMessage::StateChecksum(checksum),
@@ -66,7 +70,33 @@ fn golden() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
         .chain(clock_messages)
         .chain(member_messages)
         .chain(to_reserved_stores)
+        .chain(placement_messages())
         .collect()
+}
+
+fn placement_messages() -> [(PeerMessage<TestMessage>, &'static str); 3] {
+    let (generation, nanos) = (Generation::new(7, NodeId(2)), Duration::from_nanos);
+    let rank = Rank { engine_priority: 4, is_in_preferred_zone: true, priority: 9 };
+    let report = Report { rank, can_lead: true, round_trips: [(NodeId(3), nanos(6))].into() };
+    let reason = MoveReason::Latency { before: nanos(9), after: nanos(5) };
+    let last_move = Some(LeaderMove { from: NodeId(1), to: NodeId(2), generation, reason });
+    let status = PlacementStatus { reason: Some(PlacementReason::Waiting { node: NodeId(3) }), last_move };
+    [
+        (
+            PlacementMessage::Report { generation, report, last_move: None },
+            "15 0700000000000000 0200000000000000 04 01 09 01 00 01000000 0300000000000000 0600000000000000",
+        ),
+        (
+            PlacementMessage::Status { generation, status },
+            "16 0700000000000000 0200000000000000 01 06 0300000000000000
+             01 0100000000000000 0200000000000000 0700000000000000 0200000000000000 04 0900000000000000 0500000000000000",
+        ),
+        (
+            PlacementMessage::Transfer { generation, to: Some(NodeId(3)), reason: MoveReason::Operator },
+            "16 0700000000000000 0200000000000000 02 01 0300000000000000 05",
+        ),
+    ]
+    .map(|(message, bytes)| (PeerMessage::Placement(message), bytes))
 }
 
 fn admin_messages() -> Vec<(PeerMessage<TestMessage>, &'static str)> {

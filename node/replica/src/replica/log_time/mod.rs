@@ -71,6 +71,11 @@ impl LogClock {
         self.timekeeper.time(now).filter(|_| self.timekeeper.is_known(now))
     }
 
+    /// Returns whether this member's wall clock is skewed.
+    pub(crate) const fn is_skewed(&self) -> bool {
+        self.skew.is_some()
+    }
+
     /// Records that an entry or a snapshot has the log time `time`.
     pub(crate) fn observe(&mut self, now: Time, time: LogTime) {
         self.timekeeper.observe(now, time);
@@ -230,6 +235,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub(crate) fn clocks_received(&mut self, from: NodeId, message: ClockMessage) {
         if !self.members.admin.checks.is_empty() {
             self.members.admin.checks.receive(from, message, &self.cx);
+        }
+        if let Some(placement) = &mut self.placement {
+            placement.clock_message_received(from, message, &self.cx);
         }
         let can_transfer = E::CAPABILITIES.leadership_transfer && !self.members.admin.is_transferring;
         let members = self.engine.membership();

@@ -14,6 +14,7 @@ use crate::config::NodeConfig;
 use crate::message::admin_request::{ADDRESSES, ADMIN, AdminOutcome, AdminRequest, FORCED};
 use crate::message::peer_message::PeerMessage;
 use crate::origin::Origin;
+use crate::placement_status::MoveReason;
 use crate::replica::Replica;
 use crate::replica::members::admin_requests::AdminRequests;
 use crate::replica::members::admin_requests::leader_side::too_long;
@@ -189,6 +190,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             }
             Ok(None) => {
                 let to = if let AdminRequest::Transfer { to } = check.request { to } else { None };
+                if let Some(placement) = &mut self.placement
+                    && !self.members.admin.is_transferring
+                    && to.is_none_or(|to| to != self.cx.identity.node && effective.is_voter(to))
+                {
+                    placement.announce(to, MoveReason::Operator, &mut self.cx);
+                }
                 return self.transfer_leadership(id, to);
             }
             Err(reason) => AdminOutcome::Refused(reason),
@@ -234,7 +241,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.cx.now = now;
         let mut can = E::CAPABILITIES.leadership_transfer;
         can &= !mutated("node/leaves-without-handing-over");
-        if can && self.cx.leads() {
+        self.placement.iter_mut().for_each(|placement| placement.stop());
+        // The engine would refuse a second transfer, and that refusal would end the wait for the first.
+        if can && self.cx.leads() && !self.members.admin.is_transferring {
             self.members.admin.is_transferring = true;
             if !self.members.peers.records.defer_transfer() {
                 self.transfer_leadership_to(None);

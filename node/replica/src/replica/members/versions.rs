@@ -205,7 +205,8 @@ impl Versions {
 
     /// Sends this node's version to `to`. With `asks`, requests the receiver's version.
     pub(crate) fn send_version(&self, to: NodeId, asks: bool, cx: &mut Context) {
-        cx.send(to, PeerMessage::Version { version: self.own, asks, schema: self.schemas.own_digest() });
+        let (version, schema) = (self.own, self.schemas.own_digest());
+        cx.send(to, PeerMessage::Version { version, asks, schema, supports_placement: true });
     }
 
     /// Requests the members' addresses from `node`. A node that has not reported its version may be unable to decode that request, so it is

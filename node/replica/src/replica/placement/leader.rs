@@ -1,0 +1,198 @@
+//! The leader's side of placement: it records the members' reports, and begins the transfers.
+
+use consensus_api::{Engine, NodeId, Time};
+
+use crate::message::peer_message::PeerMessage;
+use crate::message::placement::{PlacementMessage, Rank, Report};
+use crate::placement_status::{LeaderMove, MoveReason, PlacementReason, PlacementStatus};
+use crate::replica::Replica;
+use crate::replica::context::Context;
+use crate::replica::placement::decision::{self, Candidate};
+use crate::replica::placement::{Backoff, Placement, Transfer, log, rounds, timeouts};
+
+/// Number of rounds for which a report counts.
+const REPORT_ROUNDS: u32 = 3;
+/// Time after a move in which latency causes no further move, in multiples of `election_timeout_min`.
+const HOLD_OFF_TIMEOUTS: u32 = 30;
+/// Time after an operator's transfer in which placement is suspended, in multiples of `election_timeout_min`.
+const OPERATOR_TIMEOUTS: u32 = 300;
+
+/// A member that has reported to this leader.
+#[derive(Default, Debug)]
+pub(super) struct Reporter {
+    report: Report,
+    expires_at: Time,
+    /// See [`Candidate::ready_reports`].
+    ready_reports: u32,
+    /// See [`Candidate::gain_reports`].
+    gain_reports: u32,
+    /// The leader's count of writes when the report arrived.
+    writes: u64,
+    /// The backoff after a transfer to this member. A successful transfer resets it.
+    pub(super) backoff: Backoff,
+}
+
+impl Reporter {
+    /// Discards the report, and keeps the backoff.
+    pub(super) fn expire(&mut self) {
+        *self = Self { backoff: self.backoff, ..Self::default() };
+    }
+}
+
+impl Placement {
+    /// Returns this leader and the voters with a current report, as candidates.
+    ///
+    /// The leader's estimate uses its shortest round trips, and the other estimates use medians. So neither noise nor the queues of a loaded
+    /// leader appear as a gain.
+    fn candidates(&self, rank: Rank, engine: &impl Engine, cx: &Context) -> (Candidate, Vec<Candidate>) {
+        let (me, measurements) = (cx.identity.node, self.measurements.as_ref());
+        let (voters, quorum) = (engine.membership().voters(), engine.commit_quorum());
+        let writers = measurements.map(|measurements| measurements.writers(me)).unwrap_or_default();
+        let others = voters.iter().filter_map(|&node| {
+            let reporter = self.reporters.get(&node).filter(|reporter| cx.now < reporter.expires_at)?;
+            let Reporter { ref report, ready_reports, gain_reports, .. } = *reporter;
+            let latency = decision::write_latency(node, (voters, quorum), &writers, |to| {
+                report.round_trips.get(&to).copied()
+            });
+            Some(Candidate { node, rank: report.rank, latency, ready_reports, gain_reports })
+        });
+        let latency = decision::write_latency(me, (voters, quorum), &writers, |to| {
+            measurements?.shortest_round_trip(to)
+        });
+        (Candidate { node: me, rank, latency, ready_reports: 0, gain_reports: 0 }, others.collect())
+    }
+
+    /// Returns the reason for the move that began the current term, if that was less than `count` election timeouts ago.
+    fn moved_within(&self, count: u32, cx: &Context) -> Option<MoveReason> {
+        let (term, moved) = self.term.zip(self.status.last_move)?;
+        let is_recent = moved.generation == term.generation && cx.now.since(term.since) < timeouts(count, cx);
+        is_recent.then_some(moved.reason)
+    }
+
+    fn is_suspended(&self, cx: &Context) -> bool {
+        self.moved_within(OPERATOR_TIMEOUTS, cx) == Some(MoveReason::Operator)
+    }
+
+    /// Recomputes the reason why this leader keeps leadership.
+    pub(super) fn update_reason(&mut self, rank: Rank, engine: &impl Engine, cx: &Context) {
+        let (leader, others) = self.candidates(rank, engine, cx);
+        let reason = match decision::preferred(&leader, others.iter()) {
+            _ if self.is_suspended(cx) => PlacementReason::Operator,
+            Some((best, _)) => PlacementReason::Waiting { node: best.node },
+            None if rank.is_in_preferred_zone => PlacementReason::Zone,
+            None if rank > Rank::default() => PlacementReason::Priority,
+            None => leader
+                .latency
+                .map_or(PlacementReason::Elected, |estimate| PlacementReason::Latency { estimate }),
+        };
+        self.set_status(PlacementStatus { reason: Some(reason), ..self.status });
+    }
+
+    /// Returns whether `node` is a voter whose log has caught up, in a cluster without a membership change.
+    fn has_caught_up(&self, node: NodeId, engine: &impl Engine) -> bool {
+        let (members, mut progress) = (engine.membership(), Vec::new());
+        engine.progress(&mut progress);
+        let peer = progress.iter().find(|peer| peer.peer == node);
+        members.is_voter(node)
+            && !members.is_joint()
+            && engine.hears(node) != Some(false)
+            && peer.is_some_and(|peer| !peer.needs_snapshot && peer.matched >= self.commits[0])
+    }
+
+    /// Records the report of `from`, and counts it towards the reports that a move needs.
+    fn record_report(
+        &mut self,
+        from: NodeId,
+        report: Report,
+        rank: Rank,
+        engine: &impl Engine,
+        cx: &Context,
+    ) {
+        let is_eligible = report.can_lead && !self.is_suspended(cx) && self.has_caught_up(from, engine);
+        let reporter = self.reporters.entry(from).or_default();
+        if cx.now >= reporter.expires_at {
+            reporter.expire();
+        }
+        let is_ready = is_eligible && cx.now >= reporter.backoff.until;
+        reporter.ready_reports = if is_ready { reporter.ready_reports.saturating_add(1) } else { 0 };
+        reporter.expires_at = cx.now + rounds(REPORT_ROUNDS, cx);
+        if is_ready && report.rank > rank {
+            self.awake_until = reporter.expires_at;
+        }
+        reporter.report = report;
+        let Some(writes) = self.measurements.as_ref().map(|measurements| measurements.writes) else { return };
+        let (leader, others) = self.candidates(rank, engine, cx);
+        let latency = others.iter().find(|other| other.node == from).and_then(|other| other.latency);
+        let has_gain =
+            leader.latency.zip(latency).is_some_and(|(before, after)| decision::has_gain(before, after));
+        let counts = has_gain && self.moved_within(HOLD_OFF_TIMEOUTS, cx).is_none();
+        let reporter = self.reporters.entry(from).or_default();
+        // A single burst of writes is no sustained gain, although its weight lasts.
+        let has_new_writes = std::mem::replace(&mut reporter.writes, writes) != writes;
+        reporter.gain_reports =
+            if counts { reporter.gain_reports.saturating_add(has_new_writes.into()) } else { 0 };
+    }
+
+    /// Records a transfer that this leader has begun, and announces it to the members that report.
+    pub(crate) fn announce(&mut self, to: Option<NodeId>, reason: MoveReason, cx: &mut Context) {
+        let (generation, from) = (cx.engine_status.generation, cx.identity.node);
+        let deadline = cx.now + cx.config.election_timeout_max;
+        self.transfer = Some(Transfer { generation, from, to, reason, deadline });
+        // A report expires while the group is quiescent, so every member that has reported in this term is informed.
+        for (node, _) in self.reporters.iter().filter(|(_, reporter)| reporter.expires_at > Time::ZERO) {
+            cx.send(*node, PeerMessage::Placement(PlacementMessage::Transfer { generation, to, reason }));
+        }
+    }
+}
+
+impl<E: Engine, P, R> Replica<E, P, R> {
+    /// Handles a report on the leader, and transfers leadership to the sender if it is the successor.
+    pub(super) fn report_received(
+        &mut self,
+        from: NodeId,
+        mut report: Report,
+        last_move: Option<LeaderMove>,
+    ) {
+        let rank = self.rank();
+        let Self { placement, engine, cx, .. } = self;
+        if !engine.membership().contains(from) {
+            return;
+        }
+        report.round_trips.retain(|node, _| engine.membership().contains(*node));
+        let placement = placement.get_or_insert_default();
+        placement.observe_leader(cx);
+        let generation = cx.engine_status.generation;
+        if let Some(moved) = last_move.filter(|moved| moved.generation <= generation) {
+            placement.record_move(moved, cx);
+        }
+        placement.record_report(from, report, rank, engine, cx);
+        placement.update_reason(rank, engine, cx);
+        cx.send(
+            from,
+            PeerMessage::Placement(PlacementMessage::Status { generation, status: placement.status }),
+        );
+        let (leader, others) = placement.candidates(rank, engine, cx);
+        if let Some((to, reason)) = decision::successor(&leader, &others)
+            && to == from
+            && placement.transfer.is_none()
+            && !self.members.admin.is_busy()
+        {
+            self.move_leadership(to, reason);
+        }
+    }
+
+    fn move_leadership(&mut self, to: NodeId, reason: MoveReason) {
+        self.members.admin.is_transferring = true;
+        self.transfer_leadership_to(Some(to));
+        // An engine that refuses the transfer does so at once, which clears the flag. The next report causes another attempt.
+        if let Self { placement: Some(placement), members, cx, .. } = self
+            && members.admin.is_transferring
+        {
+            log(cx, format_args!("transferring leadership to node {to}, {reason}"));
+            placement.announce(Some(to), reason, cx);
+            let reporter = placement.reporters.entry(to).or_default();
+            reporter.backoff.start(cx);
+            reporter.ready_reports = 0;
+        }
+    }
+}

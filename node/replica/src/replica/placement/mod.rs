@@ -1,0 +1,325 @@
+//! [`Placement`]: moves leadership to the preferred voter, by zone, priority and write latency.
+//!
+//! A member with placement options reports to its leader in each *round*, twice per election timeout. The leader needs no options of its
+//! own. It decides when a report arrives, and transfers leadership only to the sender, which was therefore alive a moment ago.
+//!
+//! Placement sets no timer. Its rounds run when heartbeats advance the replica, so a quiescent group has no rounds.
+//!
+//! 3 rules prevent loops:
+//!
+//! * All leaders see the same order of ranks, and the engine's own priority is the first part of a rank.
+//! * A member that would transfer leadership away, because of its disk, its clock or a shutdown, reports that it cannot lead.
+//! * A member that loses leadership for any other cause than placement or an operator reports that it cannot lead, for a growing backoff.
+
+mod decision;
+mod leader;
+mod measurements;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use consensus_api::{Engine, Entry, Generation, Index, NodeId, Time, WriteSeq};
+
+use crate::config::{LeaderPlacement, NodeConfig};
+use crate::message::peer_message::{ClockMessage, PeerMessage};
+use crate::message::placement::{PlacementMessage, Rank, Report};
+use crate::placement_status::{LeaderMove, MoveReason, PlacementStatus};
+use crate::replica::Replica;
+use crate::replica::context::Context;
+use crate::replica::placement::leader::Reporter;
+use crate::replica::placement::measurements::Measurements;
+use crate::replica::quiescence::Activity;
+
+/// The first backoff after a failed transfer or a lost leadership, in multiples of `election_timeout_min`. It doubles each time.
+const BACKOFF_TIMEOUTS: u32 = 10;
+/// Maximum number of doublings of [`BACKOFF_TIMEOUTS`].
+const BACKOFF_DOUBLINGS_MAX: u32 = 6;
+/// Length of a leadership that resets the backoff, in multiples of `election_timeout_min`.
+const STABLE_TIMEOUTS: u32 = 60;
+
+/// The state of leader placement. It exists on a member with placement options, and on a leader that has received a report.
+#[derive(Default, Debug)]
+pub(crate) struct Placement {
+    status: PlacementStatus,
+    /// Number of changes of `status`.
+    changes: u64,
+    /// The current leadership, while a leader is known.
+    term: Option<Term>,
+    /// The transfer that a leader has announced, until its outcome is known.
+    transfer: Option<Transfer>,
+    round_at: Time,
+    /// The commit indexes at the start of the previous and of the current round. A member that has reached the first has caught up.
+    commits: [Index; 2],
+    /// This member's newest log write at the start of the current round.
+    newest_write: WriteSeq,
+    /// The backoff after this member lost leadership.
+    backoff: Backoff,
+    is_stopping: bool,
+    /// Set if this member places by latency.
+    measurements: Option<Measurements>,
+    /// The members that have reported to this node.
+    reporters: BTreeMap<NodeId, Reporter>,
+    /// The time until which this leader must not quiesce, because a voter with a higher rank is ready.
+    awake_until: Time,
+}
+
+/// A generation with a known leader.
+#[derive(Clone, Copy, Debug)]
+struct Term {
+    generation: Generation,
+    leader: NodeId,
+    /// The time at which this node learned of the leader.
+    since: Time,
+    /// Whether the leader can decode reports. `None` until its version message arrives.
+    supports_placement: Option<bool>,
+}
+
+/// A transfer that the leader `from` began in `generation`.
+#[derive(Clone, Copy, Debug)]
+struct Transfer {
+    generation: Generation,
+    from: NodeId,
+    to: Option<NodeId>,
+    reason: MoveReason,
+    deadline: Time,
+}
+
+/// An exponential backoff.
+#[derive(Clone, Copy, Default, Debug)]
+struct Backoff {
+    until: Time,
+    doublings: u32,
+}
+
+impl Backoff {
+    fn start(&mut self, cx: &Context) {
+        self.until = cx.now + timeouts(BACKOFF_TIMEOUTS << self.doublings, cx);
+        self.doublings = BACKOFF_DOUBLINGS_MAX.min(self.doublings + 1);
+    }
+}
+
+/// Returns `count` times `election_timeout_min`.
+fn timeouts(count: u32, cx: &Context) -> Duration {
+    cx.config.election_timeout_min.saturating_mul(count)
+}
+
+/// Returns the length of `count` rounds.
+fn rounds(count: u32, cx: &Context) -> Duration {
+    timeouts(count, cx) / 2
+}
+
+impl Placement {
+    /// Returns the state for a member with placement options.
+    pub(crate) fn of(config: &NodeConfig) -> Option<Box<Self>> {
+        let measurements = (config.leader_placement == LeaderPlacement::Latency).then(Measurements::default);
+        config.has_placement().then(|| Box::new(Self { measurements, ..Self::default() }))
+    }
+
+    /// Returns whether this leader is about to move leadership, and so must not quiesce.
+    pub(crate) fn is_moving(&self, now: Time) -> bool {
+        now < self.awake_until
+    }
+
+    /// Records that this node is shutting down.
+    pub(crate) const fn stop(&mut self) {
+        self.is_stopping = true;
+    }
+
+    /// Records the version message of `from`.
+    pub(crate) fn version_received(&mut self, from: NodeId, supports_placement: bool) {
+        if let Some(term) = self.term.as_mut().filter(|term| term.leader == from)
+            && term.supports_placement.replace(supports_placement).is_none()
+        {
+            self.round_at = Time::ZERO;
+        }
+    }
+
+    /// Records the round trip of a clock query.
+    pub(crate) fn clock_message_received(&mut self, from: NodeId, message: ClockMessage, cx: &Context) {
+        if let Some(measurements) = &mut self.measurements
+            && let ClockMessage::Reading { incarnation, asked, .. } = message
+            && incarnation == cx.identity.incarnation
+            && asked <= cx.now
+        {
+            measurements.record_round_trip(from, cx.now.since(asked));
+        }
+    }
+
+    fn set_status(&mut self, status: PlacementStatus) {
+        self.changes += u64::from(self.status != status);
+        self.status = status;
+    }
+
+    /// Records a move, unless a later move is known.
+    fn record_move(&mut self, moved: LeaderMove, cx: &Context) {
+        if self.status.last_move.is_some_and(|known| known.generation >= moved.generation) {
+            return;
+        }
+        self.set_status(PlacementStatus { last_move: Some(moved), ..self.status });
+        if let Some(reporter) = self.reporters.get_mut(&moved.to) {
+            reporter.backoff = Backoff::default();
+        }
+        if moved.generation == cx.engine_status.generation {
+            log(cx, format_args!("leadership moved {moved}"));
+        }
+    }
+
+    /// Follows the engine's leadership: ends the previous term, and completes an announced transfer.
+    fn observe_leader(&mut self, cx: &Context) {
+        let (generation, leader) = (cx.engine_status.generation, cx.engine_status.leader);
+        self.transfer.take_if(|transfer| cx.now > transfer.deadline);
+        if self.term.map(|term| (term.generation, term.leader)) != leader.map(|leader| (generation, leader)) {
+            let next =
+                leader.map(|leader| Term { generation, leader, since: cx.now, supports_placement: None });
+            let led = std::mem::replace(&mut self.term, next).filter(|term| term.leader == cx.identity.node);
+            if led.is_some_and(|led| cx.now.since(led.since) >= timeouts(STABLE_TIMEOUTS, cx)) {
+                self.backoff = Backoff::default();
+            }
+            if led.is_some() && self.transfer.is_none() {
+                self.backoff.start(cx);
+            }
+            self.reporters.values_mut().for_each(Reporter::expire);
+            self.set_status(PlacementStatus { reason: None, ..self.status });
+            // The commit index of a new leader may be far behind its log.
+            self.commits = [if cx.leads() { cx.engine_status.last } else { cx.engine_status.commit }; 2];
+            (self.round_at, self.awake_until) = (Time::ZERO, Time::ZERO);
+        }
+        if let Some(to) = leader
+            && let Some(transfer) = self.transfer.take_if(|transfer| transfer.generation < generation)
+            && to != transfer.from
+            && transfer.to.is_none_or(|target| target == to)
+        {
+            self.record_move(LeaderMove { from: transfer.from, to, generation, reason: transfer.reason }, cx);
+        }
+    }
+}
+
+/// Logs an event of placement. Groups log at debug level, because thousands of them may move at once.
+fn log(cx: &Context, message: std::fmt::Arguments<'_>) {
+    let node = cx.identity.node.0;
+    if cx.is_hosted { tracing::debug!(node, "{message}") } else { tracing::info!(node, "{message}") }
+}
+
+impl<E: Engine, P, R> Replica<E, P, R> {
+    /// Returns the state of leader placement. Returns `None` if this node has no placement options, unless it leads members that have them.
+    pub fn leader_placement(&self) -> Option<PlacementStatus> {
+        self.placement.as_ref().map(|placement| placement.status)
+    }
+
+    /// Returns a number that changes whenever [`leader_placement`](Self::leader_placement) changes.
+    #[doc(hidden)]
+    pub fn placement_changes(&self) -> u64 {
+        self.placement.as_ref().map_or(0, |placement| placement.changes + 1)
+    }
+
+    /// Counts the commands of an entry that this leader accepts.
+    #[inline]
+    pub(crate) fn count_writes(&mut self, entry: &Entry) {
+        if let Some(Placement { measurements: Some(measurements), .. }) = self.placement.as_deref_mut() {
+            measurements.record_writes(entry.proposal.node, entry.count);
+        }
+    }
+
+    /// Follows changes of leadership, and runs a round if it is due.
+    pub(crate) fn advance_placement(&mut self) {
+        let Self { placement: Some(placement), cx, .. } = self else { return };
+        placement.observe_leader(cx);
+        if placement.term.is_none() {
+            return;
+        }
+        if !cx.leads() && !cx.config.has_placement() {
+            self.placement = None;
+        } else if cx.now >= placement.round_at && cx.activity == Activity::Awake {
+            self.run_placement_round();
+        }
+    }
+
+    /// Measures the round trips, and sends a follower's report or updates a leader's reason.
+    #[cold]
+    fn run_placement_round(&mut self) {
+        let (rank, can_lead) = (self.rank(), self.can_lead());
+        let Self { placement: Some(placement), engine, cx, .. } = self else { return };
+        let (members, me) = (engine.membership(), cx.identity.node);
+        placement.round_at = cx.now + rounds(1, cx);
+        placement.commits = [placement.commits[1], placement.commits[1].max(cx.engine_status.commit)];
+        placement.newest_write = self.effects.newest_write();
+        placement.reporters.retain(|node, _| members.contains(*node));
+        if let Some(measurements) = &mut placement.measurements {
+            measurements.begin_round(members, me);
+            let query = ClockMessage::Query { incarnation: cx.identity.incarnation, asked: cx.now };
+            // A learner is no candidate, so its round trips are measured from the voters only.
+            for node in members.members().filter(|node| *node != me && members.is_voter(me)) {
+                cx.send(node, PeerMessage::Clocks(query));
+            }
+        }
+        match placement.term {
+            _ if cx.leads() => placement.update_reason(rank, engine, cx),
+            Some(Term { leader, supports_placement: None, .. }) => {
+                self.members.versions.send_version(leader, true, cx);
+            }
+            Some(Term { leader, generation, supports_placement: Some(true), .. }) => {
+                let round_trips =
+                    placement.measurements.as_ref().map(Measurements::median_round_trips).unwrap_or_default();
+                let (report, last_move) =
+                    (Report { rank, can_lead, round_trips }, placement.status.last_move);
+                cx.send(
+                    leader,
+                    PeerMessage::Placement(PlacementMessage::Report { generation, report, last_move }),
+                );
+            }
+            _ => {}
+        }
+    }
+
+    /// Handles a placement message from a member.
+    #[cold]
+    pub(crate) fn placement_received(&mut self, from: NodeId, message: PlacementMessage) {
+        match message {
+            PlacementMessage::Report { generation, report, last_move } => {
+                if E::CAPABILITIES.leadership_transfer && self.cx.leads_in(generation) {
+                    self.report_received(from, report, last_move);
+                }
+            }
+            PlacementMessage::Status { generation, status } => {
+                let Self { placement: Some(placement), cx, .. } = self else { return };
+                placement.observe_leader(cx);
+                if placement.term.is_some_and(|term| (term.generation, term.leader) == (generation, from)) {
+                    status.last_move.into_iter().for_each(|moved| placement.record_move(moved, cx));
+                    placement.set_status(PlacementStatus { reason: status.reason, ..placement.status });
+                }
+            }
+            PlacementMessage::Transfer { generation, to, reason } => {
+                let Self { placement: Some(placement), cx, .. } = self else { return };
+                // The message may arrive just after the election that it causes.
+                if generation.round.saturating_add(1) >= cx.engine_status.generation.round {
+                    let deadline = cx.now + cx.config.election_timeout_max;
+                    placement.transfer = Some(Transfer { generation, from, to, reason, deadline });
+                }
+            }
+        }
+    }
+
+    /// Returns whether this member would keep leadership, and its disk and its state machine have completed the work of the last round.
+    fn can_lead(&self) -> bool {
+        let Self { placement: Some(placement), log, cx, .. } = self else { return false };
+        // A match index does not prove that the disk works: in Multi-Paxos it includes the chosen entries that a member holds in memory.
+        let is_disk_stalled =
+            log.writes.is_writing() && cx.now.since(log.last_disk_progress) >= rounds(1, cx) / 2;
+        !placement.is_stopping
+            && cx.now >= placement.backoff.until
+            && !self.log_clock.is_skewed()
+            && !log.disk_space.is_full()
+            && !is_disk_stalled
+            && log.writes.is_durable(placement.newest_write)
+            && self.apply.queue.applied() >= placement.commits[1]
+    }
+
+    /// Returns this member's rank.
+    fn rank(&self) -> Rank {
+        Rank {
+            engine_priority: self.engine.priority(),
+            is_in_preferred_zone: self.cx.config.is_in_preferred_zone(),
+            priority: self.cx.config.leader_priority,
+        }
+    }
+}
