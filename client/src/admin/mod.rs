@@ -8,7 +8,7 @@ use bytes::{Buf, Bytes};
 use consensus_api::{ClusterId, Error, GroupId, Index, Membership, NodeId};
 use credentials::Secret;
 use futures::future::join_all;
-use node::Status;
+use node::{PlacementStatus, Status};
 use tokio::time::timeout;
 
 use crate::client::credentials::ClientCredentials;
@@ -106,6 +106,18 @@ impl AdminClient {
             )
         });
         join_all(ids).await
+    }
+
+    /// Returns the address and the state of [leader placement](node::Node::leader_placement) of each member, in the order of the configured
+    /// addresses. A member without a cluster ID reports no state.
+    pub async fn leader_placements(&self) -> Vec<(&str, Result<Option<PlacementStatus>, Error>)> {
+        let placements = self.members.iter().map(async |(address, remote)| {
+            (
+                address.as_str(),
+                call_local(address, remote, &AdminCall::Status, status::decode_placement).await,
+            )
+        });
+        join_all(placements).await
     }
 
     /// Returns the address and the groups of each host, in the order of the configured addresses. Groups are sorted by ID. A standalone node

@@ -12,6 +12,7 @@
 //! list of warnings     text
 //! u8 0, or u8 1 and text why it has stopped
 //! 16 bytes of cluster ID, if the node has one; clients before 0.1.2 ignore them
+//! the state of leader placement as in a peer message of kind 22, if the node has both that state and a cluster ID
 //! ```
 
 use std::collections::BTreeSet;
@@ -22,7 +23,7 @@ use consensus_api::{
     ClusterId, ConnectionState, EngineName, Generation, Index, Membership, NodeId, PeerConnection,
     PeerProgress, PeerRefusal, PeerRefusalKind, Role, StoreId,
 };
-use node::{Removal, Status, StoreRefusal};
+use node::{PlacementStatus, Removal, Status, StoreRefusal};
 
 use crate::lock::lock;
 use crate::protocol::wire::WireError;
@@ -51,7 +52,11 @@ const KINDS: [PeerRefusalKind; 13] = [
     PeerRefusalKind::OutOfReach,
 ];
 
-pub(crate) fn encode(status: &Status, cluster_id: Option<ClusterId>) -> Bytes {
+pub(crate) fn encode(
+    status: &Status,
+    cluster_id: Option<ClusterId>,
+    placement: Option<PlacementStatus>,
+) -> Bytes {
     let mut out = BytesMut::new();
     out.put_u64_le(status.node.0);
     put_text(status.engine.0, &mut out);
@@ -92,7 +97,10 @@ pub(crate) fn encode(status: &Status, cluster_id: Option<ClusterId>) -> Bytes {
     });
     put_list(&status.notes, &mut out, |note, out| put_text(note, out));
     put_option(status.stopped.as_ref(), &mut out, |cause, out| put_text(cause, out));
-    cluster_id.into_iter().for_each(|id| out.put_slice(&id.0));
+    if let Some(id) = cluster_id {
+        out.put_slice(&id.0);
+        placement.iter().for_each(|placement| placement.encode(&mut out));
+    }
     out.freeze()
 }
 
@@ -103,6 +111,15 @@ pub(crate) fn decode(mut from: Bytes) -> Result<Status, WireError> {
 pub(crate) fn decode_cluster_id(mut from: Bytes) -> Result<Option<ClusterId>, WireError> {
     get_status(&mut from)?;
     Ok(from.first_chunk().copied().map(ClusterId))
+}
+
+pub(crate) fn decode_placement(mut from: Bytes) -> Result<Option<PlacementStatus>, WireError> {
+    get_status(&mut from)?;
+    if from.len() <= size_of::<ClusterId>() {
+        return Ok(None);
+    }
+    from.advance(size_of::<ClusterId>());
+    PlacementStatus::decode(&mut from).map(Some).map_err(|_| WireError("no valid state of leader placement"))
 }
 
 fn get_status(from: &mut Bytes) -> Result<Status, WireError> {
@@ -281,8 +298,12 @@ mod tests {
     fn status_round_trips_and_truncation_fails() {
         let status = full();
         let id = Some(ClusterId([7; 16]));
-        assert_eq!(decode_cluster_id(encode(&status, id)), Ok(id));
-        let encoded = encode(&status, None);
+        let mut placement = PlacementStatus::default();
+        placement.reason = Some(node::PlacementReason::Zone);
+        assert_eq!(decode_cluster_id(encode(&status, id, Some(placement))), Ok(id));
+        assert_eq!(decode_placement(encode(&status, id, Some(placement))), Ok(Some(placement)));
+        assert_eq!(decode_placement(encode(&status, id, None)), Ok(None));
+        let encoded = encode(&status, None, Some(placement));
         assert_eq!(decode_cluster_id(encoded.clone()), Ok(None));
         assert_eq!(decode(encoded.clone()), Ok(status));
         for len in 0..encoded.len() {
@@ -293,7 +314,7 @@ mod tests {
     proptest! {
         #[test]
         fn decode_corrupted_byte_never_panics(at in 0..400_usize, byte: u8) {
-            let mut encoded = encode(&full(), None).to_vec();
+            let mut encoded = encode(&full(), None, None).to_vec();
             let at = at % encoded.len();
             encoded[at] = byte;
             let _ = decode(encoded.into());

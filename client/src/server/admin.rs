@@ -30,7 +30,9 @@ pub(crate) async fn execute_admin_call<S: Queryable, D>(
     status: impl FnOnce() -> Status,
 ) -> Result<Bytes, Error> {
     match call {
-        AdminCall::Status => return Ok(status::encode(&status(), node.cluster_id())),
+        AdminCall::Status => {
+            return Ok(status::encode(&status(), node.cluster_id(), node.leader_placement()));
+        }
         AdminCall::Members => return Ok(node.members().await?.encode()),
         AdminCall::TakeSnapshot => {
             return Ok(Bytes::copy_from_slice(&node.take_snapshot().await?.0.to_le_bytes()));

@@ -4,9 +4,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use futures::future::{join_all, join3};
+use futures::future::{join_all, join4};
 use quorate::admin::{AdminClient, Membership};
-use quorate::runtime::{ClusterId, Role};
+use quorate::runtime::{ClusterId, PlacementStatus, Role};
 use quorate::{Error, Status};
 use status_page::{Connection, Member, Remedy, Report, StatusPageConfig, problems};
 use tokio::time::timeout;
@@ -23,6 +23,7 @@ pub(crate) struct NodeReport<'a> {
     endpoint: &'a str,
     status: Result<Status, Error>,
     cluster_id: Option<ClusterId>,
+    placement: Option<PlacementStatus>,
     /// The latency of a linearizable read on the node, or the reason why the read failed.
     readiness: Result<Duration, String>,
 }
@@ -30,12 +31,14 @@ pub(crate) struct NodeReport<'a> {
 /// Timeout of the linearizable read. A node that exceeds it counts as not ready.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Queries each node's status, cluster ID and readiness.
+/// Queries each node's status, cluster ID, leader placement and readiness.
 pub(crate) async fn query<'a>(nodes: &'a [(&'a str, AdminClient)]) -> Vec<NodeReport<'a>> {
     let query = nodes.iter().map(async |(endpoint, node)| {
         let start = Instant::now();
         let read = async { (timeout(READ_TIMEOUT, node.members()).await, start.elapsed()) };
-        let (mut statuses, mut ids, (read, latency)) = join3(node.statuses(), node.cluster_ids(), read).await;
+        let (mut statuses, mut ids, mut placements, (read, latency)) =
+            join4(node.statuses(), node.cluster_ids(), node.leader_placements(), read).await;
+        let placement = placements.pop().and_then(|(_, placement)| placement.ok().flatten());
         let cluster_id = ids.pop().and_then(|(_, id)| id.ok().flatten());
         let missing = || Err(Error::Refused { reason: "the node returned no status".to_owned() });
         let status = statuses.pop().map_or_else(missing, |(_, status)| status);
@@ -48,7 +51,7 @@ pub(crate) async fn query<'a>(nodes: &'a [(&'a str, AdminClient)]) -> Vec<NodeRe
             Ok(Err(error)) => Err(cause.unwrap_or_else(|| error.to_string())),
             Err(_) => Err(cause.unwrap_or_else(|| format!("a read takes longer than {READ_TIMEOUT:?}"))),
         };
-        NodeReport { endpoint, status, cluster_id, readiness }
+        NodeReport { endpoint, status, cluster_id, placement, readiness }
     });
     join_all(query).await
 }
@@ -57,14 +60,17 @@ pub(crate) async fn query<'a>(nodes: &'a [(&'a str, AdminClient)]) -> Vec<NodeRe
 pub(crate) fn show(reports: &[NodeReport<'_>], options: &Options) -> Result<(), String> {
     if options.json {
         let config = StatusPageConfig::default().admin_command(Some(options.program()));
-        let node = |NodeReport { endpoint, status, cluster_id, readiness }: &NodeReport<'_>| match status {
-            Ok(status) => {
-                let report = Report::new(options.cluster.clone(), status, readiness.clone(), &config)
-                    .with_cluster_id(*cluster_id);
-                serde_json::json!({ "endpoint": endpoint, "status": report })
-            }
-            Err(error) => serde_json::json!({ "endpoint": endpoint, "error": error.to_string() }),
-        };
+        let node =
+            |NodeReport { endpoint, status, cluster_id, placement, readiness }: &NodeReport<'_>| match status
+            {
+                Ok(status) => {
+                    let report = Report::new(options.cluster.clone(), status, readiness.clone(), &config)
+                        .with_cluster_id(*cluster_id)
+                        .with_leader_placement(*placement);
+                    serde_json::json!({ "endpoint": endpoint, "status": report })
+                }
+                Err(error) => serde_json::json!({ "endpoint": endpoint, "error": error.to_string() }),
+            };
         print(&format!(
             "{}\n",
             reports.iter().map(node).map(|node| options.json_in_group(node)).collect::<serde_json::Value>()
@@ -79,7 +85,11 @@ pub(crate) fn show(reports: &[NodeReport<'_>], options: &Options) -> Result<(), 
     responses.sort_by_key(|(status, readiness)| Reverse(authority_rank(status, readiness.is_ok())));
     let Some((_, readiness)) = responses.first() else { return Err(errors.join("\n")) };
     if !options.json {
-        let mut text = options.text_in_group(&describe(&responses, cluster_ids(reports), &options.program()));
+        let mut text = options.text_in_group(&describe(
+            &responses,
+            [placement(reports), cluster_ids(reports)],
+            &options.program(),
+        ));
         if !errors.is_empty() {
             text.push('\n');
         }
@@ -88,6 +98,14 @@ pub(crate) fn show(reports: &[NodeReport<'_>], options: &Options) -> Result<(), 
     }
     let subject = options.group.map_or_else(|| "the cluster".to_owned(), |group| format!("group {group}"));
     readiness.as_ref().map(drop).map_err(|reason| format!("{subject} does not serve: {reason}"))
+}
+
+/// Formats the state of leader placement, from the most authoritative node that reports it.
+fn placement(reports: &[NodeReport<'_>]) -> Option<String> {
+    let ranked = reports.iter().filter_map(|node| {
+        Some((authority_rank(node.status.as_ref().ok()?, node.readiness.is_ok()), node.placement?))
+    });
+    ranked.max_by_key(|(rank, _)| *rank).map(|(_, placement)| format!("{placement}\n"))
 }
 
 /// Formats the cluster IDs that the nodes reported. If the IDs differ, each ID is followed by its endpoints.
@@ -118,10 +136,10 @@ fn authority_rank(status: &Status, serves: bool) -> (bool, bool, u64, u64) {
     (serves, status.role == Role::Leader, status.generation.round, status.commit.0)
 }
 
-/// Formats the cluster as the first node in `responses` sees it, and the problems of all nodes. Remedies start with `program`.
+/// Formats the cluster as the first node in `responses` sees it, the problems of all nodes, and `details`. Remedies start with `program`.
 fn describe(
     responses: &[(&Status, &Result<Duration, String>)],
-    cluster_ids: Option<String>,
+    details: [Option<String>; 2],
     program: &str,
 ) -> String {
     let Some((authoritative, _)) = responses.first() else { return String::new() };
@@ -147,7 +165,7 @@ fn describe(
         let remedies: Vec<_> = problem.remedies.iter().map(remedy).collect();
         format!("{}\n{}", printable(&problem.text), table(&remedies, 2))
     }));
-    parts.extend(cluster_ids);
+    parts.extend(details.into_iter().flatten());
     parts.extend(warnings(authoritative));
     parts.join("\n")
 }

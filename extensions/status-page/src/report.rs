@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use consensus_api::{ClusterId, ConnectionState, NodeId, PeerConnection, Role};
-use node::Status;
+use node::{PlacementStatus, Status};
 use serde::Serialize;
 
 use crate::config::StatusPageConfig;
@@ -21,6 +21,7 @@ pub struct Report {
     engine: &'static str,
     role: &'static str,
     leader: Option<String>,
+    leader_placement: Option<String>,
     term: u64,
     ready: bool,
     read_latency_seconds: Option<f64>,
@@ -68,6 +69,7 @@ impl Report {
             engine: status.engine.0,
             role: status.role.as_str(),
             leader: status.leader.filter(|_| status.role != Role::Peer).map(|leader| leader.to_string()),
+            leader_placement: None,
             term: status.generation.round,
             ready: readiness.is_ok(),
             read_latency_seconds: readiness.ok().map(|latency| latency.as_secs_f64()),
@@ -87,6 +89,12 @@ impl Report {
     #[must_use]
     pub fn with_cluster_id(self, id: Option<ClusterId>) -> Self {
         Self { cluster_id: id.map(|id| id.to_string()), ..self }
+    }
+
+    /// Adds the node's state of leader placement.
+    #[must_use]
+    pub fn with_leader_placement(self, placement: Option<PlacementStatus>) -> Self {
+        Self { leader_placement: placement.map(|placement| placement.to_string()), ..self }
     }
 }
 

@@ -99,7 +99,8 @@ impl Responder {
                 let readiness = self.readiness().await;
                 let report =
                     Report::new(self.source.cluster(), &self.source.status(), readiness, &self.config)
-                        .with_cluster_id(self.source.cluster_id());
+                        .with_cluster_id(self.source.cluster_id())
+                        .with_leader_placement(self.source.leader_placement());
                 match serde_json::to_vec(&report) {
                     Ok(json) => new_response(StatusCode::OK, "application/json", json),
                     Err(error) => new_response(StatusCode::INTERNAL_SERVER_ERROR, TEXT, format!("{error}\n")),

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::pin::Pin;
 
 use consensus_api::{ClusterId, Error, StateMachine};
-use node::{Node, Status};
+use node::{Node, PlacementStatus, Status};
 
 pub(crate) type ReadFuture = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
 
@@ -15,6 +15,10 @@ pub(crate) trait StatusSource: Send + Sync + 'static {
     fn cluster(&self) -> String;
 
     fn cluster_id(&self) -> Option<ClusterId> {
+        None
+    }
+
+    fn leader_placement(&self) -> Option<PlacementStatus> {
         None
     }
 
@@ -34,6 +38,10 @@ impl<S: StateMachine, D: 'static> StatusSource for Node<S, D> {
 
     fn cluster_id(&self) -> Option<ClusterId> {
         Self::cluster_id(self)
+    }
+
+    fn leader_placement(&self) -> Option<PlacementStatus> {
+        Self::leader_placement(self)
     }
 
     fn status(&self) -> Status {

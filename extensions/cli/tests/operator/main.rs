@@ -20,7 +20,7 @@ use quorate::backup::{RestoreListener, restore_backup};
 use quorate::client::{ClientAccess, ListenerTls, Permission, Secret};
 use quorate::config::ClientListenerConfig;
 use quorate::local::{LocalNetwork, MemoryLog};
-use quorate::{ClientListener, FileLog, Node, Raft};
+use quorate::{ClientListener, FileLog, Node, NodeConfig, Raft};
 use rcgen::{CertificateParams, KeyPair};
 use tempfile::NamedTempFile;
 use tests::sum::Sum;
@@ -40,11 +40,16 @@ async fn cluster() -> Nodes {
 }
 
 async fn cluster_on(network: &LocalNetwork) -> Nodes {
+    cluster_with(network, |_| NodeConfig::default()).await
+}
+
+async fn cluster_with(network: &LocalNetwork, config: impl Fn(u64) -> NodeConfig) -> Nodes {
     let mut nodes = Vec::new();
     for id in 1..=4 {
         let builder = Node::builder("counters", id, [1, 2, 3], Sum::default())
             .storage(MemoryLog::new())
             .transport(network.transport(id))
+            .config(config(id))
             .engine::<Raft>();
         let node = if id > 3 { builder.join().start() } else { builder.start() }.unwrap();
         let access = ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());

@@ -1,11 +1,13 @@
-//! Tests of the warnings in `status`, and of `watch`.
+//! Tests of the warnings and the leader placement in `status`, and of `watch`.
 
 use std::process::Stdio;
 
+use quorate::NodeConfig;
+use quorate::local::LocalNetwork;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 
-use crate::{QUORATE, TIMEOUT, cluster, endpoints, operator_command, run_until, wait_for};
+use crate::{QUORATE, TIMEOUT, cluster, cluster_with, endpoints, operator_command, run_until, wait_for};
 
 const SUSPICION: &str = "node 3 at 10.0.0.3:7000 is suspected to be dead: silent for 10 s";
 
@@ -41,6 +43,20 @@ async fn failed_snapshot_of_any_member_is_a_problem() {
     let problem = "cannot take a snapshot, so its log keeps growing: no room.";
     let (_, status) = run_until(&endpoints(&nodes[..3]), "status", problem).await;
     assert!(!status.contains("No problems"), "{status}");
+}
+
+#[tokio::test]
+async fn status_shows_reason_and_last_move_of_leader_placement() {
+    let config = |id| NodeConfig::default().leader_priority((id == 2).into());
+    let nodes = cluster_with(&LocalNetwork::new(), config).await;
+    let endpoints = endpoints(&nodes[..3]);
+    let reason = "Leader placement: no reachable voter has a higher priority than the leader.";
+    let (_, status) = run_until(&endpoints, "status", reason).await;
+    assert!(status.starts_with("Node 2 leads"), "{status}");
+    run_until(&endpoints, "transfer 3", "Node 3 leads").await;
+    let suspended = "because an operator chose the leader. Last move: from node 2 to node 3 in term";
+    run_until(&endpoints, "status", suspended).await;
+    run_until(&endpoints, "status --json", suspended).await;
 }
 
 #[tokio::test]

@@ -223,6 +223,23 @@ fn node_config(flags: &Flags) -> Result<NodeConfig, String> {
         // etcd's request timeout, which its clients expect.
         .request_deadline(Duration::from_secs(5).saturating_add(election.saturating_mul(2)));
     config.check().map_err(|error| format!("--heartbeat-interval or --election-timeout: {error}"))?;
+    with_placement(config, flags)
+}
+
+/// Adds the options of leader placement to `config`.
+fn with_placement(mut config: NodeConfig, flags: &Flags) -> Result<NodeConfig, String> {
+    let given = |flag: &str| Some(flags.value(flag).to_owned()).filter(|value| !value.is_empty());
+    let (priority, placement) = (flags.value("leader-priority"), flags.value("leader-placement"));
+    config.leader_priority = priority
+        .parse()
+        .map_err(|_| format!("--leader-priority={priority}: write a number from 0 to 255"))?;
+    config.leader_placement =
+        placement.parse().map_err(|remedy| format!("--leader-placement={placement}: {remedy}"))?;
+    config.preferred_zone = given("preferred-zone");
+    if let Some(zone) = given("zone") {
+        config = config.zone(zone);
+    }
+    config.check().map_err(|error| format!("--zone: {error}"))?;
     Ok(config)
 }
 

@@ -105,6 +105,14 @@ pub(super) const TABLE: &[Entry] = &[
         "1000",
         "milliseconds without a heartbeat after which another member starts an election",
     ),
+    supported("zone", "", "this member's zone, for --preferred-zone"),
+    supported("preferred-zone", "", "the zone that should have the leader; the same on all members"),
+    supported("leader-priority", "0", "0 to 255; leadership moves to the member with the highest priority"),
+    supported(
+        "leader-placement",
+        "rank",
+        "rank, or latency to move leadership also to where writes are quickest; the same on all members",
+    ),
     supported("auto-compaction-retention", "0", "how much history is kept, such as 30m; all of it with 0"),
     supported(
         "auto-compaction-mode",

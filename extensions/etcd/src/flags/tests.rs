@@ -115,12 +115,22 @@ fn invalid_flag_error_names_flag_and_remedy() {
         (&["--initial-cluster-state=old"], "write new or existing"),
         (&["--heartbeat-interval=1s"], "--heartbeat-interval=1s: write a number of milliseconds"),
         (&["--heartbeat-interval=900"], "--heartbeat-interval or --election-timeout"),
+        (&["--leader-priority=256"], "--leader-priority=256: write a number from 0 to 255"),
+        (&["--leader-placement=near"], "--leader-placement=near: write rank or latency"),
         (&["--auto-compaction-retention=soon"], "write a time, such as 30m"),
     ] {
         let refused = settings(arguments).unwrap_err();
         assert!(refused.contains(expected), "{refused}");
     }
     assert!(read(&["--help"], &[]).unwrap_err().contains("--initial-cluster "));
+}
+
+#[test]
+fn placement_flags_set_node_config() {
+    let flags = ["--zone=a", "--preferred-zone=b", "--leader-priority=7", "--leader-placement", "latency"];
+    let expected = settings(&[]).unwrap().node_config.zone("a").preferred_zone(Some("b".to_owned()));
+    let expected = expected.leader_priority(7).leader_placement(quorate::config::LeaderPlacement::Latency);
+    assert_eq!(settings(&flags).unwrap().node_config, expected);
 }
 
 #[test]

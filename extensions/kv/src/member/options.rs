@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use quorate::NodeConfig;
-use quorate::config::{FileLogConfig, RecoveryMode};
+use quorate::config::{FileLogConfig, LeaderPlacement, RecoveryMode};
 
 use crate::member::client_port::ClientSecrets;
 use crate::protocol::limits::Limits;
@@ -38,6 +38,20 @@ pub(crate) struct MemberOptions {
     /// The maximum election timeout. The minimum is half of it. The same on every member.
     #[arg(long, default_value_t = 2000, value_name = "MS", value_parser = election_timeout)]
     pub election_timeout_ms: u64,
+    /// This member's zone, for --preferred-zone.
+    #[arg(long, value_name = "NAME")]
+    pub zone: Option<String>,
+    /// The zone that should have the leader. The same on every member.
+    #[arg(long, value_name = "NAME")]
+    pub preferred_zone: Option<String>,
+    /// This member's priority as a leader, from 0 to 255. Leadership moves to the member with the highest priority. The preferred zone ranks
+    /// above any priority.
+    #[arg(long, default_value_t = 0, value_name = "N")]
+    pub leader_priority: u8,
+    /// With `rank`, only zone and priority move leadership. With `latency`, it also moves to where writes are quickest. The same on every
+    /// member.
+    #[arg(long, default_value = "rank", value_name = "RULE")]
+    pub leader_placement: LeaderPlacement,
     /// Quarantines a damaged log and rejoins the cluster. The member does not vote until it has been readmitted and has caught up. Without this
     /// option, a member with a damaged log does not start.
     #[arg(long, alias = "quarantine")]
@@ -70,7 +84,12 @@ impl MemberOptions {
         let election_timeout_max = Duration::from_millis(self.election_timeout_ms);
         let default = NodeConfig::default();
         let request_deadline = default.request_deadline.max(election_timeout_max * 5 / 2);
-        default
+        self.zone
+            .iter()
+            .fold(default, NodeConfig::zone)
+            .preferred_zone(self.preferred_zone.clone())
+            .leader_priority(self.leader_priority)
+            .leader_placement(self.leader_placement)
             .election_timeout_max(election_timeout_max)
             .election_timeout_min(election_timeout_max / 2)
             .request_deadline(request_deadline)

@@ -29,6 +29,7 @@ fn report_has_documented_fields() {
     let report = ready_report(&leader());
     let expected = json!({
         "state": "healthy", "cluster": "orders", "cluster_id": null, "node": "1", "engine": "raft", "role": "leader", "leader": "1", "term": 7,
+        "leader_placement": null,
         "ready": true, "read_latency_seconds": 0.00025, "last_index": 184_220, "commit_index": 184_220, "applied_index": 184_220,
         "snapshot_index": 100_000, "failures_tolerated": 1, "refresh_seconds": 1.0, "problems": [], "warnings": [],
         "members": [
