@@ -20,6 +20,7 @@ mod incidents;
 #[cfg(any(feature = "raft", feature = "multi-paxos"))]
 mod load;
 mod options;
+mod placement;
 mod seeds;
 mod services;
 #[cfg(feature = "raft")]

@@ -13,6 +13,7 @@ mod leadership;
 #[cfg(feature = "raft")]
 mod overwritten;
 mod pair;
+mod placement;
 mod rolled_back;
 mod sessions;
 mod slow_snapshots;
@@ -71,6 +72,14 @@ tests::on_every_engine! { tests::mount:
         leadership_transfer_delays_writes_by_few_round_trips needs LeadershipTransfer,
         leader_stepping_down_reports_disk_or_quorum needs Leader,
         suspended_leader_reports_higher_term needs Leader,
+    }
+    placement {
+        preferred_member_with_full_disk_is_not_chosen needs LeadershipTransfer,
+        stopping_preferred_member_is_not_chosen_again needs LeadershipTransfer,
+        preferred_member_that_loses_leadership_backs_off needs LeadershipTransfer,
+        failed_transfer_is_retried_with_growing_backoff needs LeadershipTransfer,
+        leader_of_earlier_version_gets_no_report needs LeadershipTransfer,
+        placement_messages_need_options_and_a_leader,
     }
     edge_cases {
         snapshot_newer_than_log_is_installed_at_start,

@@ -37,7 +37,8 @@ pub(crate) struct Trio<E: Engine> {
     chunk_delay: Duration,
     /// Snapshot chunks in flight, and frames for the suspended node: arrival time, sender, receiver, frame.
     delayed: Vec<(Time, u64, u64, Frame)>,
-    config: NodeConfig,
+    /// The configuration of the nodes that start from now on.
+    pub(crate) config: NodeConfig,
     /// The tickets of the acknowledged commands.
     answered: BTreeSet<u8>,
     /// The number of reads that became ready to execute.

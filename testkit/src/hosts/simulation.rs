@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -116,6 +117,16 @@ impl<A: Clone + Send + 'static> Simulation<A> {
     /// Returns the totals of the traffic so far.
     pub fn traffic(&self) -> Traffic {
         self.sockets.lock().traffic()
+    }
+
+    /// Sets the extra delay of each frame between 2 machines, in both directions. The delay models distance, so it outlasts the faults.
+    pub fn set_link_delay(
+        &mut self,
+        one: impl Into<NodeId>,
+        other: impl Into<NodeId>,
+        delay: RangeInclusive<Duration>,
+    ) {
+        self.sockets.lock().network.set_extra_delay(one.into(), other.into(), &delay);
     }
 
     /// Returns a hash of the times of all events and the contents of all frames. Equal seeds give equal digests.

@@ -49,6 +49,8 @@ pub struct Network {
     temporary_model: Option<(LinkModel, Duration)>,
     pub(crate) random: Random,
     links: BTreeMap<DirectedLink, Link>,
+    /// The delays of single links, in addition to the delay of the model.
+    extra_delays: BTreeMap<DirectedLink, RangeInclusive<Duration>>,
     /// Arrival time of the last late frame on a FIFO link.
     late_until: Duration,
     pub(crate) bytes_sent: u64,
@@ -147,6 +149,7 @@ impl Network {
             temporary_model: None,
             random,
             links: BTreeMap::new(),
+            extra_delays: BTreeMap::new(),
             late_until: Duration::ZERO,
             bytes_sent: 0,
             counts: NetworkCounts::default(),
@@ -159,6 +162,11 @@ impl Network {
         for link in links_where(nodes, |_, _| random.one_in(one_in)) {
             self.links.entry(link).or_default().is_slow = true;
         }
+    }
+
+    /// Sets the extra delay of each frame between 2 nodes, in both directions. It remains when the model is replaced.
+    pub(crate) fn set_extra_delay(&mut self, a: NodeId, b: NodeId, delay: &RangeInclusive<Duration>) {
+        self.extra_delays.extend([(a, b), (b, a)].map(|link| (link, delay.clone())));
     }
 
     /// Replaces the model, and any temporary model, for the frames that are sent from now on. No link stays slow.
@@ -227,6 +235,8 @@ impl Network {
             counts.overflowed += 1;
             return Err(DropCause::QueueFull);
         }
+        let extra_delay = self.extra_delays.get(&(outgoing.from, outgoing.to));
+        let now = now + extra_delay.map_or(Duration::ZERO, |delay| Resolution::Micros.uniform(random, delay));
         let (original, duplicate) = match model.order {
             FrameOrder::Unordered => {
                 let transfer = Duration::from_micros(outgoing.frame.len() as u64 / BYTES_PER_MICRO);

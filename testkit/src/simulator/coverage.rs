@@ -71,7 +71,13 @@ const WITH_CHANGES: [&str; 11] = [
 ];
 
 /// Marks that need leadership transfer.
-const WITH_TRANSFERS: [&str; 1] = ["leadership handed over"];
+const WITH_TRANSFERS: [&str; 5] = [
+    "leadership handed over",
+    "leaders moved by zone",
+    "leaders moved by priority",
+    "leaders moved by latency",
+    "placement suspended by operators",
+];
 
 /// Marks that need a [`Medium`](super::Medium).
 const ON_MEDIA: [&str; 9] = [

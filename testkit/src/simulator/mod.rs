@@ -18,6 +18,7 @@ mod initial_state;
 mod journal;
 mod nemesis;
 mod nodes;
+mod placement;
 mod retirements;
 mod run;
 mod sessions;
@@ -28,7 +29,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{Engine, Index, Membership, NodeId, SnapshotMark, Time};
+use consensus_api::{Engine, Generation, Index, Membership, NodeId, SnapshotMark, Time};
 use node::{ChunkRead, ChunkWrite, Load, NodeConfig, SnapshotSource};
 
 pub use crate::cluster::{
@@ -55,6 +56,7 @@ use crate::kernel::journal::Journal;
 use crate::kernel::network::Packet;
 use crate::kernel::queue::EventQueue;
 use crate::kernel::schedule::FaultSchedule;
+use crate::simulator::placement::Placement;
 
 /// The parameters of a run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -118,6 +120,8 @@ pub struct Simulation<E: Engine> {
     checkers: Checkers<E>,
     /// The highest commit index that any node has reached.
     committed: Index,
+    /// The generation of the last move by leader placement that was counted.
+    last_move: Generation,
     rngs: RandomStreams,
     journal: Journal,
     /// The node that handles the current event. A violation is recorded on this node.
@@ -247,6 +251,7 @@ impl<E: Engine> Simulation<E> {
         let spares = if faults.change_every_ms > 0 { admin_requests::SPARES } else { 0 };
         let ids: Vec<NodeId> = (1..=nodes + spares).map(NodeId).collect();
         let initial_members = Membership::of_voters((1..=nodes).map(NodeId)).expect("a few members");
+        let placement = Placement::draw(&faults, &random);
         let members = ids.iter().map(|id| {
             let clock_error = ClockError {
                 wall_offset_ms: setup.between(0, faults.wall_skew_max_ms).cast_signed(),
@@ -256,6 +261,7 @@ impl<E: Engine> Simulation<E> {
             if random.stream("relay", id.0).one_in(faults.relay_one_in) {
                 config.snapshot_source = SnapshotSource::Follower;
             }
+            let config = placement.configure(*id, config, &random);
             let disk = disks(*id, random.stream("medium", id.0).next());
             // A spare node starts with an empty membership, and waits to be added.
             let membership =
@@ -272,6 +278,7 @@ impl<E: Engine> Simulation<E> {
         });
         let mut network = Network::new(faults.network.link_model(), random.stream("network", 0));
         network.draw_slow_links(&ids, faults.network.slow_one_in);
+        placement.add_distances(&ids, &mut network, &random);
         let mut simulation = Self {
             members: members.collect(),
             network,
@@ -281,6 +288,7 @@ impl<E: Engine> Simulation<E> {
             workload: None,
             checkers: Checkers::new(initial_members.clone(), ids.len(), enabled_checkers),
             committed: Index::ZERO,
+            last_move: Generation::ZERO,
             rngs: RandomStreams::new(&random),
             journal: Journal::default(),
             report: Report::default(),

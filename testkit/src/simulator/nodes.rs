@@ -6,7 +6,7 @@ use consensus_api::{Engine, EngineStatus, Failure, Index, NodeId, Op, Role, Stor
 use node::{Action, ApplyWork, Chunk, ChunkRead, ChunkWrite, LoadPurpose, Outputs, Reply};
 
 use super::run::Checked;
-use super::{NodeEvent, SimEvent, Simulation, Violation, position};
+use super::{NodeEvent, SimEvent, Simulation, Violation, placement, position};
 use crate::cluster::{
     IN_SESSION, KEYS, OpId, OperationResult as Outcome, Running, fingerprint, split_snapshot,
 };
@@ -244,6 +244,11 @@ impl<E: Engine> Simulation<E> {
         let out = std::mem::take(running.replica.outputs());
         let (deadline, status) = (running.replica.deadline(), running.replica.standing());
         let before = std::mem::replace(&mut running.status, status);
+        let moved = running.replica.leader_placement().and_then(|placement| placement.last_move);
+        if let Some(moved) = moved.filter(|moved| moved.to == id && moved.generation > self.last_move) {
+            self.last_move = moved.generation;
+            hit(&mut self.report.counts, placement::mark(moved.reason));
+        }
         let is_rejected =
             |it: &Running<E>| it.replica.refused_stores().iter().any(|refusal| refusal.node == id);
         if member.wiped && !member.refused && is_rejected(running) {
