@@ -4,6 +4,8 @@
 //!
 //! `cargo bench --bench idle_groups -- [--groups 10000] [--seconds 5]`
 
+mod cpu_time;
+
 use std::alloc::System;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -20,6 +22,8 @@ use quorate::host::SharedFileLog;
 use quorate::machine::Raw;
 use quorate::{Host, Node, NodeId, Tcp};
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
+
+use crate::cpu_time::cpu_time;
 
 #[global_allocator]
 static HEAP: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
@@ -217,16 +221,6 @@ impl Hosts {
             started.elapsed().as_secs_f64()
         ))
     }
-}
-
-/// Returns the CPU time of all current threads of a process.
-fn cpu_time(process: u32) -> Result<Duration, Failure> {
-    let mut nanos = 0;
-    for thread in fs::read_dir(format!("/proc/{process}/task"))? {
-        let schedstat = fs::read_to_string(thread?.path().join("schedstat")).unwrap_or_default();
-        nanos += schedstat.split(' ').next().and_then(|nanos| nanos.parse::<u64>().ok()).unwrap_or_default();
-    }
-    Ok(Duration::from_nanos(nanos))
 }
 
 fn main() -> Result<(), Failure> {

@@ -1,15 +1,17 @@
-//! Measures durable writes of 256 clients over a growing number of groups, and the latency of an idle group beside a heavily loaded group.
+//! Measures durable writes of 256 clients over a growing number of groups, and the latency of a lightly loaded group beside a busy group.
 //!
-//! The 3 hosts and their clients share this process and one disk. The hosts use TCP and the default configuration. Each host has a runtime with
-//! a single thread, which also runs the clients of the groups that the host leads. With `--workers N`, all hosts share one
-//! runtime with N threads.
+//! The 3 hosts and their clients share this process and one disk. The hosts use TCP and the default configuration. `--threads` lists the
+//! runtimes to measure. With N, all hosts share one runtime with N threads. With 0, each host has a runtime with a single thread, which also
+//! runs the clients of the groups that the host leads. In `--groups`, 0 stands for nodes without a host. The CPU time needs Linux.
 //!
-//! `cargo bench --bench groups -- [--millis 2000] [--rounds 5] [--groups-max 1024] [--only GROUPS] [--workers N]`
+//! `cargo bench --bench groups -- [--millis 600] [--rounds 3] [--groups 1,16,256,1024,10000] [--threads 0,1,2]`
+
+mod cpu_time;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{env, process, thread};
 
 use benches::Failure;
 use benches::load::{Latency, Outcome, closed_loop};
@@ -27,11 +29,26 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
+use crate::cpu_time::cpu_time;
+
 const CLIENTS: usize = 256;
 const COMMAND: Raw = Raw(Bytes::from_static(&[7; 256]));
 const IDS: [u64; 3] = [1, 2, 3];
 /// Number of writes to each group before it is measured.
-const WARM_UP: usize = 300;
+const WARM_UP: usize = 10;
+/// Number of groups that are started at once.
+const START_BATCH: usize = 500;
+/// Maximum time to wait until the groups of a cluster have quiesced. Groups on a leaderless engine never do.
+const QUIESCE_WAIT_MAX: Duration = Duration::from_secs(3);
+
+/// The result of one period of load.
+struct Measured {
+    outcome: Outcome,
+    /// CPU time of the process for each write, in microseconds. It covers all 3 members and the client.
+    cpu_micros: f64,
+    /// Number of writes that failed. The rate does not include them.
+    failed: usize,
+}
 
 /// A cluster of 3 hosts with their groups, or of 3 standalone nodes.
 struct Cluster {
@@ -71,15 +88,35 @@ impl Cluster {
                 hosts.push(host.start()?);
             }
         }
-        let members = |group| hosts.iter().map(|host| host.group(group, IDS, Sink(0)).start()).collect();
-        let groups =
-            if groups == 0 { vec![alone] } else { (1..=groups).map(members).collect::<Result<_, _>>()? };
-        let cluster = Self { hosts, groups, runtimes: runtimes.clone(), _directory: directory };
-        for leaders in cluster.leaders().await?.chunks(64) {
-            try_join_all(leaders.iter().flat_map(|leader| (0..WARM_UP).map(|_| leader.propose(COMMAND))))
-                .await?;
+        let mut cluster = Self { hosts, groups: Vec::new(), runtimes: runtimes.clone(), _directory: directory };
+        if groups == 0 {
+            cluster.add(vec![alone]).await?;
         }
+        for batch in Vec::from_iter(1..=groups).chunks(START_BATCH) {
+            let members = |group: &u32| {
+                cluster.hosts.iter().map(|host| host.group(*group, IDS, Sink(0)).start()).collect()
+            };
+            let started = batch.iter().map(members).collect::<Result<_, _>>()?;
+            cluster.add(started).await?;
+        }
+        cluster.quiesce().await;
         Ok(cluster)
+    }
+
+    /// Warms up `groups`, and adds them to the cluster.
+    async fn add(&mut self, groups: Vec<Vec<Node<Sink>>>) -> Result<(), Failure> {
+        try_join_all(groups.iter().flat_map(|members| (0..WARM_UP).map(|_| members[0].propose(COMMAND)))).await?;
+        self.groups.extend(groups);
+        Ok(())
+    }
+
+    /// Waits until the heartbeats of this cluster take no noticeable CPU time from the next measurement.
+    async fn quiesce(&self) {
+        let began = Instant::now();
+        let is_busy = |host: &Host| host.status().groups > host.status().resting + 16;
+        while self.hosts.iter().any(is_busy) && began.elapsed() < QUIESCE_WAIT_MAX {
+            sleep(Duration::from_millis(20)).await;
+        }
     }
 
     /// Returns the leader of each group.
@@ -94,17 +131,26 @@ impl Cluster {
 
     /// Runs closed-loop writes to the groups of `leaders`. Each host gets clients in proportion to the groups that it leads. A client writes to
     /// its groups round-robin, and shares them with other clients only if there are too few groups.
-    async fn load(&self, leaders: &[Node<Sink>], time: Duration) -> Result<Outcome, Failure> {
-        let (mut loads, mut groups_before) = (Vec::new(), 0);
+    async fn load(&self, leaders: &[Node<Sink>], time: Duration) -> Result<Measured, Failure> {
+        let (mut loads, mut counters, mut groups_before) = (Vec::new(), Vec::new(), 0);
+        let (failed, cpu_before) = (Arc::new(AtomicUsize::new(0)), cpu_time(process::id()).unwrap_or_default());
         for (id, runtime) in IDS.into_iter().zip(&self.runtimes) {
             let led: Vec<_> = leaders.iter().filter(|leader| leader.id().0 == id).cloned().collect();
             let clients_of = |groups| CLIENTS * groups / leaders.len();
             let clients = clients_of(groups_before + led.len()) - clients_of(groups_before);
             groups_before += led.len();
-            let cursors: Arc<Vec<AtomicUsize>> = Arc::new((0..clients).map(AtomicUsize::new).collect());
+            let sent: Arc<Vec<AtomicUsize>> = Arc::new((0..clients).map(|_| AtomicUsize::new(0)).collect());
+            counters.push(sent.clone());
+            let failed = failed.clone();
             let write = move |client: usize| {
-                let written = led[cursors[client].fetch_add(clients, Relaxed) % led.len()].propose(COMMAND);
-                async { written.await.map(drop) }
+                let number = client + clients * sent[client].fetch_add(1, Relaxed);
+                let (written, failed) = (led[number % led.len()].propose(COMMAND), failed.clone());
+                async move {
+                    if written.await.is_err() {
+                        failed.fetch_add(1, Relaxed);
+                    }
+                    Ok::<_, Failure>(())
+                }
             };
             loads.push(runtime.spawn(closed_loop(clients, time, 8, write)));
         }
@@ -114,7 +160,12 @@ impl Cluster {
             all.per_second += outcome.per_second;
             all.latency.add(&outcome.latency);
         }
-        Ok(all)
+        let cpu = cpu_time(process::id()).unwrap_or_default().saturating_sub(cpu_before);
+        let sent: usize = counters.iter().flat_map(|sent| sent.iter()).map(|sent| sent.load(Relaxed)).sum();
+        let failed = failed.load(Relaxed);
+        let [sent, written] = [sent, sent - failed].map(|count| f64::from(count as u32));
+        all.per_second *= written / sent;
+        Ok(Measured { outcome: all, cpu_micros: cpu.as_secs_f64() * 1e6 / written, failed })
     }
 
     async fn stop(self) {
@@ -142,9 +193,9 @@ async fn sparse_writes(cluster: &Cluster, leader: &Node<Sink>, time: Duration) -
     runtime.spawn(writes).await?
 }
 
-/// Prints the latency of an idle group, alone and while the first group is heavily loaded. `has_same_leader` selects an idle group with the
-/// same leader as the loaded group. The percentiles cover all rounds, because one round has too few writes for a p99.
-async fn print_idle_latency(
+/// Prints the latency of a lightly loaded group, alone and while the first group is busy. `has_same_leader` selects a group with the
+/// same leader as the busy group. The percentiles cover all rounds, because one round has too few writes for a p99.
+async fn print_light_latency(
     cluster: &Cluster,
     label: &str,
     has_same_leader: bool,
@@ -154,17 +205,17 @@ async fn print_idle_latency(
     let leaders = cluster.leaders().await?;
     let (heavy, others) = leaders.split_at(1);
     let has_wanted_leader = |other: &&Node<Sink>| (other.id() == heavy[0].id()) == has_same_leader;
-    let idle = others
+    let light = others
         .iter()
         .find(has_wanted_leader)
         .ok_or("the leaders of the groups are not spread over the hosts")?;
     let ([mut alone, mut beside], mut rates) = (<[Latency; 2]>::default(), Vec::new());
     for _ in 0..rounds {
-        alone.add(&sparse_writes(cluster, idle, time).await?);
+        alone.add(&sparse_writes(cluster, light, time).await?);
         let (load, measured) =
-            tokio::try_join!(cluster.load(heavy, time), sparse_writes(cluster, idle, time * 6 / 5))?;
+            tokio::try_join!(cluster.load(heavy, time), sparse_writes(cluster, light, time * 6 / 5))?;
         beside.add(&measured);
-        rates.push(load.per_second);
+        rates.push(load.outcome.per_second);
     }
     let [p50, p99] = [0.5, 0.99].map(|quantile| {
         let (alone, beside) = (alone.ms_at(quantile), beside.ms_at(quantile));
@@ -174,76 +225,77 @@ async fn print_idle_latency(
     Ok(())
 }
 
-/// Prints the table that shows how a heavily loaded group affects an idle group's latency.
+/// Prints the table that shows how a busy group affects the latency of a lightly loaded group.
 async fn print_interference(cluster: &Cluster, time: Duration, rounds: u64) -> Result<(), Failure> {
     println!(
-        "\n| an idle group | p50 in ms alone / beside a heavy group / ratio | p99 | that group's writes per second |"
+        "\n| a lightly loaded group | p50 in ms alone / beside a busy group / ratio | p99 | that group's writes per second |"
     );
     println!("|---|---|---|---|");
-    print_idle_latency(cluster, "led by the same host", true, time, rounds).await?;
+    print_light_latency(cluster, "led by the same host", true, time, rounds).await?;
     // With a leaderless engine, the first host proposes for every group.
     if DefaultEngine::CAPABILITIES.leader {
-        print_idle_latency(cluster, "led by another host", false, time, rounds).await?;
+        print_light_latency(cluster, "led by another host", false, time, rounds).await?;
     }
     Ok(())
 }
 
-fn runtime(workers: usize) -> std::io::Result<Runtime> {
-    Builder::new_multi_thread().worker_threads(workers).enable_all().build()
+/// Returns the comma-separated numbers after the option `name` on the command line, or those of `default` if the option is absent.
+fn numbers(name: &str, default: &str) -> Result<Vec<u32>, Failure> {
+    let list = env::args().skip_while(|argument| argument != name).nth(1);
+    Ok(list.as_deref().unwrap_or(default).split(',').map(str::parse).collect::<Result<_, _>>()?)
 }
 
 fn main() -> Result<(), Failure> {
-    let workers = number("--workers", 0)? as usize;
-    let runtimes: Vec<Runtime> =
-        (0..if workers == 0 { 3 } else { 1 }).map(|_| runtime(workers.max(1))).collect::<Result<_, _>>()?;
-    runtimes[0].block_on(measure(&[0, 1, 2].map(|at| runtimes[at % runtimes.len()].handle().clone())))
+    for threads in numbers("--threads", "0,1,2")? {
+        match threads {
+            0 => println!("\nEach host has a runtime with 1 thread:\n"),
+            _ => println!("\nThe hosts share a runtime with {threads} thread(s):\n"),
+        }
+        let runtime = |_| Builder::new_multi_thread().worker_threads(threads.max(1) as usize).enable_all().build();
+        let runtimes: Vec<Runtime> = (0..if threads == 0 { 3 } else { 1 }).map(runtime).collect::<Result<_, _>>()?;
+        runtimes[0].block_on(measure(&[0, 1, 2].map(|at| runtimes[at % runtimes.len()].handle().clone())))?;
+    }
+    Ok(())
 }
 
 /// Measures each number of groups in rotating order, and prints the tables.
 async fn measure(runtimes: &[Handle; 3]) -> Result<(), Failure> {
-    let (time, rounds) = (Duration::from_millis(number("--millis", 2000)?), number("--rounds", 5)?);
-    let (groups_max, only) = (number("--groups-max", 1024)? as u32, number("--only", 1)? as u32);
-    let counts: Vec<u32> = if only > 1 {
-        vec![1, only]
-    } else {
-        [1, 0, 16, 256, 1024].into_iter().filter(|count| *count <= groups_max).collect()
-    };
-    let mut clusters = Vec::new();
+    let (time, rounds) = (Duration::from_millis(number("--millis", 600)?), number("--rounds", 3)?);
+    let (counts, mut clusters) = (numbers("--groups", "1,16,256,1024,10000")?, Vec::new());
     for count in &counts {
         clusters.push(Cluster::start(*count, runtimes).await?);
     }
-    let mut results = vec![[const { Vec::new() }; 3]; counts.len()];
+    let mut results: Vec<Vec<Measured>> = counts.iter().map(|_| Vec::new()).collect();
     for round in 0..rounds as usize {
         for at in (0..counts.len()).map(|at| (at + round) % counts.len()) {
-            // Let the previous cluster's groups quiesce, or they would take CPU time from this measurement.
-            sleep(time.min(Duration::from_millis(1300))).await;
-            let Outcome { per_second, latency } =
-                clusters[at].load(&clusters[at].leaders().await?, time).await?;
-            results[at]
-                .iter_mut()
-                .zip([per_second, latency.ms_at(0.5), latency.ms_at(0.99)])
-                .for_each(|(all, it)| all.push(it));
+            results[at].push(clusters[at].load(&clusters[at].leaders().await?, time).await?);
+            clusters[at].quiesce().await;
         }
     }
-    println!("| groups | writes per second | % of one group | p50 ms | p99 ms |\n|---|---|---|---|---|");
-    for (count, [rates, p50, p99]) in counts.iter().zip(&results) {
-        let shares: Vec<f64> = rates
-            .iter()
-            .zip(&results[0][0])
-            .map(|(rate, single_group_rate)| 100.0 * rate / single_group_rate)
-            .collect();
-        let name = if *count == 0 { "1, without a host".to_owned() } else { count.to_string() };
-        println!(
-            "| {name} | {:.0} | {:.0} | {:.2} | {:.2} |",
-            median(rates),
-            median(&shares),
-            median(p50),
-            median(p99)
-        );
-    }
+    print_rates(&counts, &results);
     if let Some(at) = counts.iter().position(|count| *count == 16) {
         print_interference(&clusters[at], time, rounds).await?;
     }
     join_all(clusters.into_iter().map(Cluster::stop)).await;
     Ok(())
+}
+
+/// Prints a row for each number of groups, with the medians of its rounds.
+fn print_rates(counts: &[u32], results: &[Vec<Measured>]) {
+    println!("| groups | writes per second | % of the first row | p50 ms | p99 ms | CPU µs per write | failed |");
+    println!("|---|---|---|---|---|---|---|");
+    for (count, rounds) in counts.iter().zip(results) {
+        let median_of = |figure: fn(&Measured) -> f64| median(&rounds.iter().map(figure).collect::<Vec<_>>());
+        let share = |(it, first): (&Measured, &Measured)| 100.0 * it.outcome.per_second / first.outcome.per_second;
+        println!(
+            "| {} | {:.0} | {:.0} | {:.2} | {:.2} | {:.1} | {} |",
+            if *count == 0 { "1, without a host".to_owned() } else { count.to_string() },
+            median_of(|it| it.outcome.per_second),
+            median(&rounds.iter().zip(&results[0]).map(share).collect::<Vec<_>>()),
+            median_of(|it| it.outcome.latency.ms_at(0.5)),
+            median_of(|it| it.outcome.latency.ms_at(0.99)),
+            median_of(|it| it.cpu_micros),
+            rounds.iter().map(|it| it.failed).sum::<usize>(),
+        );
+    }
 }

@@ -13,7 +13,7 @@ const OURS: [(&str, &str); 13] = [
     ("troubled", "--seconds 1 --rounds 1"),
     ("snapshot", "--mebibytes 4 --rounds 1"),
     ("snapshot", "--backup --mebibytes 20 --value 4096 --writes 200 --rounds 1"),
-    ("groups", "--millis 50 --rounds 1 --groups-max 16"),
+    ("groups", "--millis 50 --rounds 1 --groups 1,16 --threads 0,2"),
     ("idle_groups", "--groups 50 --seconds 1"),
     ("wal", "--seconds 0.05 --rounds 1 --batches 16 --reopened 4"),
     ("micro", ""),
