@@ -275,7 +275,8 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     /// follows, the next poll sends the commit index alone.
     fn yield_once(&mut self, cx: &mut Context<'_>) {
         self.replica.defer_commit_notice(false);
-        if self.batcher.is_log_async {
+        // On a host, the scheduler polls the sockets between its rounds.
+        if self.batcher.is_log_async && self.hosted.is_none() {
             // Compared with a disk write, it is cheap to let the runtime send the responses and poll its sockets first.
             let _pending = pin!(yield_now()).poll(cx);
         } else {

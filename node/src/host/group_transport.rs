@@ -85,10 +85,7 @@ impl Transport for GroupTransport {
         if frame.len() > self.frame_bytes_max() {
             return Err(SendError::TooLarge);
         }
-        let mut peers = lock(&self.shared.peers);
-        let peer = peers.for_sending(to);
-        peer.is_used = true;
-        peer.outbox.push(self.group, lane, frame)
+        self.shared.send(self.group, to, lane, frame)
     }
 
     fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {

@@ -69,8 +69,6 @@ struct MailboxState {
     quiescent: Option<Generation>,
     /// Whether the mailbox belongs to a replica, and not to a channel.
     is_replica: bool,
-    /// Whether the group is in the wake queue of the host's task.
-    is_queued: bool,
 }
 
 fn cost(arrival: &TransportEvent) -> usize {
@@ -133,17 +131,6 @@ impl Mailbox {
 
     pub(crate) fn wake(&self) {
         lock(&self.state).waker.iter().for_each(Waker::wake_by_ref);
-    }
-
-    /// Marks the group as queued for a wake-up. Returns `false` if it was already queued.
-    pub(crate) fn queue_for_waking(&self) -> bool {
-        !std::mem::replace(&mut lock(&self.state).is_queued, true)
-    }
-
-    /// Wakes a group that was queued for a wake-up.
-    pub(crate) fn wake_queued(&self) {
-        lock(&self.state).is_queued = false;
-        self.wake();
     }
 
     pub(crate) fn is_replica(&self) -> bool {

@@ -10,6 +10,7 @@ pub(crate) mod hosted_group;
 pub(crate) mod link;
 pub(crate) mod mailbox;
 pub(crate) mod outbox;
+pub(crate) mod scheduler;
 pub(crate) mod shared;
 pub(crate) mod storage;
 pub(crate) mod task;

@@ -1,6 +1,8 @@
 //! [`Outbox`]: builds and queues the bundles for one peer.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use consensus_api::{Frame, GroupId, Lane, SendError};
@@ -23,98 +25,118 @@ const LANE_BYTES_MAX: usize = 32 << 20;
 pub(crate) struct Outbox {
     lanes: [Bundles; 3],
     bundle_bytes_max: usize,
+    backlog: Arc<Backlog>,
+}
+
+/// The state that an outbox shares with its [children](Outbox::child).
+#[derive(Default, Debug)]
+struct Backlog {
     /// Whether the transport currently drops frames for this peer.
-    pub(crate) is_unreachable: bool,
+    is_unreachable: AtomicBool,
+    /// Bytes of finished bundles, for each lane.
+    bytes: [AtomicUsize; 3],
 }
 
 /// The bundles of a lane: the finished bundles, and the bundle that is being filled.
 #[derive(Default, Debug)]
 struct Bundles {
     closed: VecDeque<Frame>,
-    closed_bytes: usize,
     open: BytesMut,
-}
-
-impl Bundles {
-    /// Returns the open bundle. Starts a new bundle first if `bytes` more would exceed `bytes_max`.
-    fn open_bundle(&mut self, bytes: usize, bytes_max: usize) -> &mut BytesMut {
-        if self.open.len() + bytes > bytes_max {
-            self.close(Bytes::new());
-        }
-        if self.open.is_empty() {
-            self.open.put_u8(bundle::KIND);
-        }
-        &mut self.open
-    }
-
-    /// Finishes the open bundle with `body` as the body of its last frame.
-    fn close(&mut self, body: Bytes) {
-        if !self.open.is_empty() {
-            // Copy to an exact-size allocation, so that the buffer is reused.
-            let bundle = Frame { head: Bytes::copy_from_slice(&self.open), body };
-            self.open.clear();
-            self.closed_bytes += bundle.len();
-            self.closed.push_back(bundle);
-        }
-    }
 }
 
 impl Outbox {
     pub(crate) fn new(frame_bytes_max: usize) -> Self {
-        Self {
-            lanes: Default::default(),
-            bundle_bytes_max: frame_bytes_max.min(BUNDLE_BYTES),
-            is_unreachable: false,
+        Self { lanes: Default::default(), bundle_bytes_max: frame_bytes_max.min(BUNDLE_BYTES), backlog: Arc::default() }
+    }
+
+    /// Returns an empty outbox for the same peer, whose frames count towards the limits of this outbox. See [`append`](Self::append).
+    pub(crate) fn child(&self) -> Self {
+        Self { lanes: Default::default(), bundle_bytes_max: self.bundle_bytes_max, backlog: self.backlog.clone() }
+    }
+
+    /// Moves the frames of `child` behind the frames and signals of this outbox. Returns whether there were any.
+    pub(crate) fn append(&mut self, child: &mut Self) -> bool {
+        let mut has_moved = false;
+        for lane in LANES {
+            self.close(lane, Bytes::new());
+            child.close(lane, Bytes::new());
+            let bundles = &mut child.lanes[lane as usize].closed;
+            has_moved |= !bundles.is_empty();
+            self.lanes[lane as usize].closed.append(bundles);
+        }
+        has_moved
+    }
+
+    pub(crate) fn set_unreachable(&self, is_unreachable: bool) {
+        self.backlog.is_unreachable.store(is_unreachable, Relaxed);
+    }
+
+    /// Returns the open bundle of `lane`. Starts a new bundle first if `bytes` more would exceed the size of a bundle.
+    fn open_bundle(&mut self, lane: Lane, bytes: usize) -> &mut BytesMut {
+        if self.lanes[lane as usize].open.len() + bytes > self.bundle_bytes_max {
+            self.close(lane, Bytes::new());
+        }
+        let open = &mut self.lanes[lane as usize].open;
+        if open.is_empty() {
+            open.put_u8(bundle::KIND);
+        }
+        open
+    }
+
+    /// Finishes the open bundle of `lane`, with `body` as the body of its last frame.
+    fn close(&mut self, lane: Lane, body: Bytes) {
+        let Bundles { closed, open } = &mut self.lanes[lane as usize];
+        if !open.is_empty() {
+            // Copy to an exact-size allocation, so that the buffer is reused.
+            let bundle = Frame { head: Bytes::copy_from_slice(open), body };
+            open.clear();
+            self.backlog.bytes[lane as usize].fetch_add(bundle.len(), Relaxed);
+            closed.push_back(bundle);
         }
     }
 
     /// Adds a group's frame to the open bundle of `lane`.
     pub(crate) fn push(&mut self, group: GroupId, lane: Lane, frame: Frame) -> Result<(), SendError> {
         // Control frames are still sent, because they detect that the peer is reachable again.
-        if self.is_unreachable && lane != Lane::Control {
+        if self.backlog.is_unreachable.load(Relaxed) && lane != Lane::Control {
             return Err(SendError::Unreachable);
         }
-        let bundles = &mut self.lanes[lane as usize];
-        if bundles.closed_bytes >= LANE_BYTES_MAX {
+        if self.backlog.bytes[lane as usize].load(Relaxed) >= LANE_BYTES_MAX {
             return Err(SendError::Full);
         }
-        let open = bundles.open_bundle(frame.len() + OVERHEAD_BYTES, self.bundle_bytes_max);
+        let open = self.open_bundle(lane, frame.len() + OVERHEAD_BYTES);
         if frame.body.len() <= COPIED_BYTES_MAX {
             bundle::put_frame(group, &frame, open);
         } else {
             bundle::put_last_frame(group, &frame.head, open);
-            bundles.close(frame.body);
+            self.close(lane, frame.body);
         }
         Ok(())
     }
 
     /// Queues a signal. If the lane is full the signal is dropped, which later host heartbeats detect.
     pub(crate) fn signal(&mut self, signal: &Signal) {
-        let bundles = &mut self.lanes[Lane::Control as usize];
         // The limit is large enough for a full resync of all groups.
-        if bundles.closed_bytes < 4 * LANE_BYTES_MAX {
-            bundle::put_signal(signal, bundles.open_bundle(SIGNAL_BYTES_MAX, self.bundle_bytes_max));
+        if self.backlog.bytes[Lane::Control as usize].load(Relaxed) < 4 * LANE_BYTES_MAX {
+            bundle::put_signal(signal, self.open_bundle(Lane::Control, SIGNAL_BYTES_MAX));
         }
     }
 
     /// Passes the bundles to the transport. Returns whether bundles remain because the transport's queue is full.
     pub(crate) fn flush(&mut self, mut send: impl FnMut(Lane, Frame) -> Result<(), SendError>) -> bool {
         let mut is_blocked = false;
-        for (lane, bundles) in LANES.into_iter().zip(&mut self.lanes) {
-            bundles.close(Bytes::new());
-            while let Some(bundle) = bundles.closed.front() {
+        for lane in LANES {
+            self.close(lane, Bytes::new());
+            while let Some(bundle) = self.lanes[lane as usize].closed.front() {
                 match send(lane, bundle.clone()) {
                     Err(SendError::Full) => {
                         is_blocked = true;
                         break;
                     }
-                    sent => {
-                        self.is_unreachable =
-                            matches!(sent, Err(SendError::Unreachable | SendError::UnknownPeer));
-                    }
+                    sent => self.set_unreachable(matches!(sent, Err(SendError::Unreachable | SendError::UnknownPeer))),
                 }
-                bundles.closed_bytes -= bundle.len();
-                bundles.closed.pop_front();
+                self.backlog.bytes[lane as usize].fetch_sub(bundle.len(), Relaxed);
+                self.lanes[lane as usize].closed.pop_front();
             }
         }
         is_blocked
@@ -142,5 +164,19 @@ mod tests {
         assert!(bundles.len() < sizes.len() && bundles.iter().all(|bundle| bundle.len() <= 10_000));
         let items = bundles.into_iter().flat_map(Items::of).map(Result::unwrap);
         assert!(items.eq((0..).zip(sizes).map(|(group, bytes)| Item::Frame(GroupId(group), frame(bytes)))));
+    }
+
+    #[test]
+    fn children_share_limit_and_reachability_of_parent() {
+        let mut parent = Outbox::new(usize::MAX);
+        let [mut first, mut second] = [parent.child(), parent.child()];
+        let frame = |bytes: usize| Frame { head: "head".into(), body: vec![7; bytes].into() };
+        first.push(GroupId(1), Lane::Data, frame(LANE_BYTES_MAX)).unwrap();
+        assert_eq!(second.push(GroupId(2), Lane::Data, frame(1)), Err(SendError::Full));
+        assert!(parent.append(&mut first) && !parent.append(&mut second));
+        assert!(!parent.flush(|_, _| Err(SendError::Unreachable)));
+        assert_eq!(second.push(GroupId(2), Lane::Data, frame(1)), Err(SendError::Unreachable));
+        parent.set_unreachable(false);
+        assert_eq!(second.push(GroupId(2), Lane::Data, frame(1)), Ok(()));
     }
 }

@@ -8,13 +8,14 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::task::Waker;
 use std::time::Duration;
 
-use consensus_api::{Clock, NodeId, Prng, Time, Timing, Transport};
+use consensus_api::{Clock, Frame, GroupId, Lane, NodeId, Prng, SendError, Time, Timing, Transport};
 use tokio::sync::Notify;
 
 use crate::handle::host_budget::HostBudget;
 use crate::host::link::{Link, Signal};
 use crate::host::mailbox::Mailboxes;
 use crate::host::outbox::Outbox;
+use crate::host::scheduler::Scheduler;
 use crate::lock::lock;
 use crate::pool::Pools;
 
@@ -22,6 +23,7 @@ use crate::pool::Pools;
 pub(crate) struct HostShared {
     pub(crate) settings: Settings,
     pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) scheduler: Arc<Scheduler>,
     pub(crate) pools: Arc<Pools>,
     pub(crate) budget: Arc<HostBudget>,
     pub(crate) counts: Counts,
@@ -31,6 +33,8 @@ pub(crate) struct HostShared {
     pub(crate) departures: Notify,
     pub(crate) mailboxes: Mutex<Mailboxes>,
     pub(crate) peers: Mutex<Peers>,
+    /// The frames that the host's task has not collected yet, for each worker's queue.
+    pub(crate) staged: Box<[Mutex<Staged>]>,
     /// The host's transport. `None` once the host has ended.
     pub(crate) transport: Mutex<Option<Box<dyn Transport>>>,
 }
@@ -69,8 +73,6 @@ impl Counts {
 /// The outboxes and links to the other hosts.
 pub(crate) struct Peers {
     pub(crate) by_node: BTreeMap<NodeId, Peer>,
-    /// Whether an outbox was written to since the host's task last flushed the outboxes.
-    pub(crate) has_outgoing: bool,
     /// The waker of the host's task. `None` once the task has been woken.
     pub(crate) waker: Option<Waker>,
     settings: Settings,
@@ -90,12 +92,11 @@ pub(crate) struct Peer {
 
 impl Peers {
     pub(crate) const fn new(settings: Settings, random: Prng) -> Self {
-        Self { by_node: BTreeMap::new(), has_outgoing: false, waker: None, settings, random }
+        Self { by_node: BTreeMap::new(), waker: None, settings, random }
     }
 
     /// Returns a peer in order to send to it, and wakes the host's task. Creates the peer if needed, and queues its first host heartbeat.
     pub(crate) fn for_sending(&mut self, node: NodeId) -> &mut Peer {
-        self.has_outgoing = true;
         self.waker.take().into_iter().for_each(Waker::wake);
         self.by_node.entry(node).or_insert_with(|| {
             let (mut outbox, mut link) =
@@ -116,7 +117,56 @@ impl Peers {
     }
 }
 
+/// The frames of the groups that share a worker's queue, by peer. So a send takes no lock that the whole host shares, and a group's frames
+/// keep their order whichever worker polls the group.
+#[derive(Default)]
+#[repr(align(128))]
+pub(crate) struct Staged {
+    outboxes: BTreeMap<NodeId, Outbox>,
+    /// Whether a group has sent since the host's task last collected the frames.
+    has_frames: bool,
+}
+
+impl Staged {
+    /// Moves the frames to the outboxes of their peers.
+    pub(crate) fn move_to(&mut self, peers: &mut Peers) {
+        if std::mem::take(&mut self.has_frames) {
+            for (node, staged) in &mut self.outboxes {
+                if let Some(peer) = peers.by_node.get_mut(node) {
+                    peer.is_used |= peer.outbox.append(staged);
+                }
+            }
+        }
+    }
+
+    /// Drops the outbox for a peer that is being removed. Call it while [`HostShared::peers`] is locked.
+    pub(crate) fn remove(&mut self, node: NodeId) {
+        self.outboxes.remove(&node);
+    }
+}
+
 impl HostShared {
+    /// Adds a group's frame to a bundle for `to`, and wakes the host's task.
+    pub(crate) fn send(&self, group: GroupId, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
+        let mutex = &self.staged[self.scheduler.home(group)];
+        let mut staged = lock(mutex);
+        let result = if let Some(outbox) = staged.outboxes.get_mut(&to) {
+            outbox.push(group, lane, frame)
+        } else {
+            drop(staged);
+            let mut peers = lock(&self.peers);
+            let new = peers.for_sending(to).outbox.child();
+            staged = lock(mutex);
+            staged.outboxes.entry(to).or_insert(new).push(group, lane, frame)
+        };
+        let is_first = !std::mem::replace(&mut staged.has_frames, true);
+        drop(staged);
+        if is_first {
+            self.wake_task();
+        }
+        result
+    }
+
     /// Calls the transport, unless the host has ended.
     pub(crate) fn with_transport<T>(&self, call: impl FnOnce(&mut dyn Transport) -> T) -> Option<T> {
         lock(&self.transport).as_mut().map(|transport| call(&mut **transport))

@@ -1,6 +1,5 @@
 //! [`Task`]: the tokio task of a host. It routes incoming frames to mailboxes, polls the storage, sends bundles, and sends host heartbeats.
 
-use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -17,16 +16,14 @@ use crate::host::bundle::{self, Item, Items};
 use crate::host::host_state::HostState;
 use crate::host::link::{LinkAction, LinkState, Signal};
 use crate::host::mailbox::{Mailboxes, Notices, in_order};
+use crate::host::scheduler::after_round;
 use crate::lock::lock;
 use crate::timer::DriverTimer;
 
 /// Maximum number of transport events per poll.
 const ARRIVALS_MAX: usize = 256;
-/// Maximum number of groups that are woken for a notice per [`WAKE_INTERVAL`]. When a host fails, thousands of groups wake, and groups with
-/// client requests must not queue behind them.
-const WOKEN_MAX: usize = 32;
-/// Interval between batches of wake-ups.
-const WAKE_INTERVAL: Duration = Duration::from_millis(1);
+/// Interval at which bundles are offered again to a transport that is full.
+const RETRY_INTERVAL: Duration = Duration::from_micros(500);
 /// Time after which a peer that group 0 has removed is forgotten if no other group uses it, in multiples of `election_timeout_max`.
 const UNUSED_TIMEOUTS: u32 = 10;
 
@@ -35,12 +32,6 @@ pub(crate) struct Task {
     state: Arc<HostState>,
     timer: DriverTimer,
     heartbeat_at: Time,
-    /// The groups that have a notice and are yet to be woken.
-    wake_queue: VecDeque<GroupId>,
-    /// The earliest time of the next batch of wake-ups.
-    wake_at: Time,
-    /// Whether the last poll deferred the flush of the outboxes and the storage.
-    has_waited: bool,
     has_stopped_all: bool,
     /// A reused buffer.
     arrivals: Vec<TransportEvent>,
@@ -54,9 +45,6 @@ impl Task {
             timer: DriverTimer::new(state.shared.clock.timer()),
             state,
             heartbeat_at: Time::ZERO,
-            wake_queue: VecDeque::new(),
-            wake_at: Time::ZERO,
-            has_waited: false,
             has_stopped_all: false,
             arrivals: Vec::new(),
             actions: Vec::new(),
@@ -67,14 +55,16 @@ impl Task {
     /// Runs the host until it ends, and then closes its transport and its storage. A panic stops all groups.
     pub(crate) async fn run(mut self) {
         let (state, shared) = (self.state.clone(), self.state.shared.clone());
-        if let Err(panic) = AssertUnwindSafe(poll_fn(|cx| self.poll(cx))).catch_unwind().await {
+        // The replicas of a round share their bundles and their sync.
+        let waker = after_round(poll_fn(|cx| Poll::Ready(cx.waker().clone())).await);
+        let polls = poll_fn(|_| self.poll(&mut Context::from_waker(&waker)));
+        if let Err(panic) = AssertUnwindSafe(polls).catch_unwind().await {
             state.stop(&format!(
                 "a part of its host panicked (storage, transport or clock): {}",
                 panic_message(&*panic)
             ));
             self.stop_all();
-            in_order(&lock(&shared.mailboxes)).for_each(|(_, mailbox)| mailbox.wake());
-            poll_fn(|cx| state.poll_end(cx)).await;
+            poll_fn(|_| state.poll_end(&Context::from_waker(&waker))).await;
         }
         // Closing a log blocks on a sync, so do it on the pool.
         let (closed, closing) = oneshot::channel::<()>();
@@ -89,7 +79,7 @@ impl Task {
         self.timer.set_waker(cx.waker());
         if state.poll_end(cx).is_ready() {
             // Send the last frames of the groups.
-            self.flush(false);
+            self.flush();
             return Poll::Ready(());
         }
         shared.with_transport(|transport| {
@@ -108,20 +98,10 @@ impl Task {
         if shared.stopped.get().is_some() {
             self.stop_all();
         }
-        // Yield once before flushing, so that groups which were woken together share their bundles and their sync.
-        let (is_blocked, is_deferred) = self.flush(!self.has_waited && shared.counts.awake() > 1);
-        self.has_waited = is_deferred;
-        if !is_deferred {
-            self.drive_storage(cx);
-        }
-        self.wake_next_batch(now);
-        let next_step = if is_blocked || !self.wake_queue.is_empty() {
-            self.wake_at.max(now + WAKE_INTERVAL / 2)
-        } else {
-            Time::MAX
-        };
-        is_busy |= self.timer.poll(self.heartbeat_at.min(next_step));
-        if is_busy || is_deferred {
+        let retry_at = if self.flush() { now + RETRY_INTERVAL } else { Time::MAX };
+        self.drive_storage(cx);
+        is_busy |= self.timer.poll(self.heartbeat_at.min(retry_at));
+        if is_busy {
             cx.waker().wake_by_ref();
         }
         Poll::Pending
@@ -172,7 +152,7 @@ impl Task {
             return;
         }
         let peer = peers.for_sending(node);
-        peer.outbox.is_unreachable = is_lost;
+        peer.outbox.set_unreachable(is_lost);
         if has_host_heartbeats && !is_lost {
             peer.outbox.signal(&peer.link.next_heartbeat());
         }
@@ -248,14 +228,14 @@ impl Task {
         for action in actions.drain(..) {
             match action {
                 LinkAction::Send(_) => {} // already sent
-                LinkAction::Check(group) => self.notify(group, Notices::CHECK, mailboxes),
-                LinkAction::Wake(group) => self.notify(group, Notices::WAKE, mailboxes),
+                LinkAction::Check(group) => notify(group, Notices::CHECK, mailboxes),
+                LinkAction::Wake(group) => notify(group, Notices::WAKE, mailboxes),
                 LinkAction::RecordRemoved(group, confirmed_at) => {
                     mailboxes
                         .get(&group)
                         .into_iter()
                         .for_each(|mailbox| mailbox.set_removed_record(peer, confirmed_at));
-                    self.notify(group, Notices::CHECK, mailboxes);
+                    notify(group, Notices::CHECK, mailboxes);
                 }
                 LinkAction::Confirmed => {
                     tracing::info!("host heartbeats from node {peer} established");
@@ -270,27 +250,6 @@ impl Task {
         self.actions = actions;
     }
 
-    /// Sets a notice for a group, and queues the group for a wake-up.
-    fn notify(&mut self, group: GroupId, notices: Notices, mailboxes: &Mailboxes) {
-        if let Some(mailbox) = mailboxes.get(&group) {
-            mailbox.notify(notices);
-            if mailbox.queue_for_waking() {
-                self.wake_queue.push_back(group);
-            }
-        }
-    }
-
-    /// Wakes the next batch of queued groups, if it is due.
-    fn wake_next_batch(&mut self, now: Time) {
-        if self.wake_queue.is_empty() || now < self.wake_at {
-            return;
-        }
-        self.wake_at = now + WAKE_INTERVAL;
-        let mailboxes = lock(&self.state.shared.mailboxes);
-        let next = self.wake_queue.drain(..WOKEN_MAX.min(self.wake_queue.len()));
-        next.filter_map(|group| mailboxes.get(&group)).for_each(|mailbox| mailbox.wake_queued());
-    }
-
     /// Sends a host heartbeat to each peer, and removes unused peers. Also checks the links' timeouts, unless `has_backlog` says that host
     /// heartbeats may be waiting in the transport.
     fn send_heartbeats(&mut self, now: Time, has_backlog: bool) {
@@ -302,7 +261,6 @@ impl Task {
         let nodes: Vec<NodeId> = lock(&shared.peers).by_node.keys().copied().collect();
         for node in nodes {
             let mut peers = lock(&shared.peers);
-            peers.has_outgoing = true;
             let Some(peer) = peers.by_node.get_mut(&node) else { continue };
             if shared.settings.quiesce_after.is_some() {
                 if !has_backlog {
@@ -318,6 +276,7 @@ impl Task {
                 .is_some_and(|since| now.since(since) >= timing.election_timeout_max * UNUSED_TIMEOUTS)
             {
                 peers.by_node.remove(&node);
+                shared.staged.iter().for_each(|staged| lock(staged).remove(node));
                 shared.with_transport(|transport| transport.forget(node));
             }
             drop(peers);
@@ -325,22 +284,17 @@ impl Task {
         }
     }
 
-    /// Passes the bundles to the transport, unless `may_wait` defers that to the next poll. Returns whether the transport is full, and
-    /// whether the flush was deferred.
-    fn flush(&self, may_wait: bool) -> (bool, bool) {
+    /// Passes the bundles of all workers to the transport. Returns whether bundles remain, because the transport is full.
+    fn flush(&self) -> bool {
         let shared = &self.state.shared;
         let mut peers = lock(&shared.peers);
-        if !peers.has_outgoing || may_wait {
-            return (false, peers.has_outgoing);
-        }
+        shared.staged.iter().for_each(|staged| lock(staged).move_to(&mut peers));
         let is_blocked = shared.with_transport(|transport| {
-            let peers = peers.by_node.iter_mut();
-            peers.fold(false, |any, (node, peer)| {
+            peers.by_node.iter_mut().fold(false, |any, (node, peer)| {
                 peer.outbox.flush(|lane, bundle| transport.send(*node, lane, bundle)) || any
             })
         });
-        peers.has_outgoing = is_blocked == Some(true);
-        (peers.has_outgoing, false)
+        is_blocked == Some(true)
     }
 
     /// Lets the storage write the submitted batches, and asks the groups that block its compaction to take a snapshot.
@@ -353,7 +307,7 @@ impl Task {
         }
         if !overdue.is_empty() {
             let mailboxes = lock(&state.shared.mailboxes);
-            overdue.into_iter().for_each(|group| self.notify(group, Notices::COMPACT, &mailboxes));
+            overdue.into_iter().for_each(|group| notify(group, Notices::COMPACT, &mailboxes));
         }
     }
 
@@ -362,8 +316,16 @@ impl Task {
         if !std::mem::replace(&mut self.has_stopped_all, true) {
             let state = self.state.clone();
             let mailboxes = lock(&state.shared.mailboxes);
-            in_order(&mailboxes).for_each(|(group, _)| self.notify(group, Notices::STOP, &mailboxes));
+            in_order(&mailboxes).for_each(|(group, _)| notify(group, Notices::STOP, &mailboxes));
         }
+    }
+}
+
+/// Sets a notice for a group, and wakes the group.
+fn notify(group: GroupId, notices: Notices, mailboxes: &Mailboxes) {
+    if let Some(mailbox) = mailboxes.get(&group) {
+        mailbox.notify(notices);
+        mailbox.wake();
     }
 }
 
@@ -372,6 +334,7 @@ impl Drop for Task {
     fn drop(&mut self) {
         let shared = &self.state.shared;
         self.state.stop(RUNTIME_GONE);
+        shared.scheduler.close();
         let parts = (lock(&shared.transport).take(), lock(&self.state.storage).take());
         drop(parts);
         shared.pools.machines.close();

@@ -63,6 +63,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
             group_transport.map(|group_transport| group_transport.shared.budget.clone()),
         );
         let pools = group_transport.map(|group_transport| group_transport.shared.pools.clone());
+        let scheduler = group_transport.map(|group_transport| group_transport.shared.scheduler.clone());
         let own_pool = || Pool::new("quorate-read", READ_THREADS, runtime.clone());
         let pool = pools.as_ref().map_or_else(own_pool, |pools| pools.reads.clone());
         let (publisher, status) =
@@ -109,8 +110,12 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
             publisher,
             metrics: Metrics::new(&identity, group),
         };
-        runtime.spawn(Box::new(Driver::new(parts, worker, feedback)).run().in_current_span());
+        let driver = Box::new(Driver::new(parts, worker, feedback)).run().in_current_span();
         let (group, sender) = (group.unwrap_or(GroupId::ZERO), RequestSender { requests, budget });
+        match scheduler {
+            Some(scheduler) => scheduler.spawn(group, Box::pin(driver)),
+            None => drop(runtime.spawn(driver)),
+        }
         Ok(Node::new(NodeShared::new(&identity, group, origin, sender, status, &config, resources)))
     }
 }

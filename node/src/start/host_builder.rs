@@ -17,6 +17,7 @@ use crate::handle::host_budget::HostBudget;
 use crate::host::bundle::OVERHEAD_BYTES;
 use crate::host::config::HostConfig;
 use crate::host::host_state::HostState;
+use crate::host::scheduler::Scheduler;
 use crate::host::shared::{Counts, HostShared, Peers, Settings};
 use crate::host::storage::{AnyStorage, ErasedStorage};
 use crate::host::task::Task;
@@ -192,8 +193,11 @@ fn start(
     let pool =
         |name, threads| Pool::new(name, if simulation_seed.is_some() { 0 } else { threads }, runtime.clone());
     let machines = pool("quorate-apply", if config.threads == 0 { cores } else { config.threads });
+    let scheduler = start_workers(&runtime, simulation_seed);
     let shared = Arc::new(HostShared {
         settings,
+        staged: (0..scheduler.worker_count()).map(|_| Mutex::default()).collect(),
+        scheduler,
         clock: clock.unwrap_or_else(|| Arc::new(SystemClock::new())),
         pools: Arc::new(Pools {
             machines,
@@ -223,6 +227,14 @@ fn start(
         runtime,
         ended,
     })
+}
+
+/// Spawns a worker for each thread of `runtime`. A simulation has one thread, so its seed selects the number of workers.
+fn start_workers(runtime: &Handle, simulation_seed: Option<u64>) -> Arc<Scheduler> {
+    let count = simulation_seed.map_or_else(|| runtime.metrics().num_workers(), |seed| 1 + (seed % 3) as usize);
+    let scheduler = Scheduler::new(count);
+    scheduler.workers().for_each(|worker| drop(runtime.spawn(worker.run())));
+    scheduler
 }
 
 impl<D, E, G, T> fmt::Debug for HostBuilder<D, E, G, T> {
