@@ -98,7 +98,7 @@ impl StatusPublisher {
         self.connections += 1;
     }
 
-    /// Publishes the status if that is due. Returns whether it was due.
+    /// Publishes the status if that is due. Returns whether it was due, in which case the gauges are due too.
     pub(crate) fn publish_if_due<E: Engine, P, R>(
         &mut self,
         replica: &Replica<E, P, R>,
@@ -116,10 +116,14 @@ impl StatusPublisher {
         self.stale = published != current;
         let is_urgent =
             published.generation() != current.generation() || published.details != current.details;
+        if self.stale && replica.is_hosted() && now < self.refresh_at && self.update_indexes(replica, current) {
+            return false;
+        }
         let due = self.stale && (now >= self.next || is_urgent);
+        let refreshes = !self.stale && now >= self.refresh_at;
         if due {
             self.publish(replica, transport, now, current);
-        } else if !self.stale && now >= self.refresh_at {
+        } else if refreshes {
             self.refresh_at = now + REFRESH_INTERVAL;
             let status = status_of(replica, transport.peers());
             self.channel.status.send_if_modified(|published| {
@@ -128,7 +132,32 @@ impl StatusPublisher {
                 has_changed
             });
         }
-        due
+        due || refreshes
+    }
+
+    /// Updates the published status in place, if only the indexes have changed and no watcher has to be notified. Returns whether it did.
+    ///
+    /// A group of a host may get one write in [`PUBLISH_INTERVAL`] or fewer. A new status and a timer would then be needed for each write.
+    fn update_indexes<E: Engine, P, R>(&mut self, replica: &Replica<E, P, R>, current: StatusKey) -> bool {
+        let StatusKey { engine_status: EngineStatus { last, commit, .. }, applied, .. } = current;
+        let with_indexes =
+            |key: StatusKey| StatusKey { engine_status: EngineStatus { last, commit, ..key.engine_status }, applied, ..key };
+        if self.published.map(with_indexes) != Some(current) || self.channel.is_watched() {
+            return false;
+        }
+        self.channel.status.send_if_modified(|status| {
+            if !status.membership.is_clone_of(replica.engine().membership()) {
+                return false;
+            }
+            (status.last, status.commit, status.applied) = (last, commit, applied);
+            status.removed = replica.removal();
+            status.peers.clear();
+            replica.engine().progress(&mut status.peers);
+            (self.published, self.stale) = (Some(current), false);
+            // Check again under the lock, because a new watcher may have read the previous indexes.
+            self.channel.is_watched()
+        });
+        !self.stale
     }
 
     fn publish<E: Engine, P, R>(
@@ -162,6 +191,11 @@ impl StatusPublisher {
 }
 
 impl StatusChannel {
+    /// Returns whether any receiver exists besides that of the [`SharedStatus`], which never waits for a change.
+    fn is_watched(&self) -> bool {
+        self.status.receiver_count() > 1
+    }
+
     fn set(&self, status: Status) {
         self.status.send_replace(status);
     }
