@@ -60,6 +60,7 @@ mod memory_log;
 mod metrics;
 mod outbox;
 mod pool;
+mod prefetch;
 mod readiness;
 mod shared_memory_log;
 mod start;

@@ -29,6 +29,7 @@ use replica::caught;
 use tokio::task::{unconstrained, yield_now};
 
 use crate::lock::lock;
+use crate::prefetch::Region;
 
 /// Maximum number of replicas that a round takes from one queue. It bounds the time that frames and log writes wait for the round's end.
 const ROUND_JOBS_MAX: usize = 256;
@@ -71,6 +72,8 @@ struct Job {
     /// The number of the job's queue.
     home: usize,
     id: u64,
+    /// The future and the replica's state, which are prefetched while the job before this job runs.
+    regions: [Region; 2],
     scheduler: Arc<Scheduler>,
 }
 
@@ -115,8 +118,10 @@ impl Scheduler {
     }
 
     /// Runs `future` until it completes or panics. Drops it if the scheduler is closed, like a runtime that has shut down.
-    pub(crate) fn spawn(self: &Arc<Self>, group: GroupId, future: BoxFuture<'static, ()>) {
+    /// `state` is the memory that most polls of `future` use.
+    pub(crate) fn spawn(self: &Arc<Self>, group: GroupId, future: BoxFuture<'static, ()>, state: Region) {
         let job = Arc::new(Job {
+            regions: [Region::of(&*future), state],
             state: AtomicU8::new(0),
             future: Mutex::new(Some(future)),
             home: self.home(group),
@@ -171,7 +176,15 @@ impl Scheduler {
     fn serve(&self, number: usize) {
         let queue = &self.slots[number].queue;
         let ready = lock(queue).len().min(ROUND_JOBS_MAX);
-        std::iter::from_fn(|| lock(queue).pop_front()).take(ready).for_each(|job| self.poll(job));
+        for _ in 0..ready {
+            let mut jobs = lock(queue);
+            let Some(job) = jobs.pop_front() else { return };
+            let next = jobs.front().map(|next| next.regions);
+            jobs.get(1).into_iter().for_each(|later| Region::of(&**later).prefetch());
+            drop(jobs);
+            next.into_iter().flatten().for_each(Region::prefetch);
+            self.poll(job);
+        }
     }
 
     /// Polls a job that was taken from its queue. A job that is woken meanwhile goes to the end of the queue.

@@ -22,6 +22,7 @@ use crate::host::group_setup::GroupSetup;
 use crate::host::hosted_group::HostedGroup;
 use crate::metrics::Metrics;
 use crate::pool::{FILE_THREADS, Pool, Pools, READ_THREADS};
+use crate::prefetch::Region;
 use crate::worker::WorkerSetup;
 use crate::worker::placement::Placement;
 use crate::worker::port::{Threads, WorkerPort};
@@ -110,10 +111,11 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
             publisher,
             metrics: Metrics::new(&identity, group),
         };
-        let driver = Box::new(Driver::new(parts, worker, feedback)).run().in_current_span();
+        let driver = Box::new(Driver::new(parts, worker, feedback));
+        let (state, driver) = (Region::of(&*driver), driver.run().in_current_span());
         let (group, sender) = (group.unwrap_or(GroupId::ZERO), RequestSender { requests, budget });
         match scheduler {
-            Some(scheduler) => scheduler.spawn(group, Box::pin(driver)),
+            Some(scheduler) => scheduler.spawn(group, Box::pin(driver), state),
             None => drop(runtime.spawn(driver)),
         }
         Ok(Node::new(NodeShared::new(&identity, group, origin, sender, status, &config, resources)))
