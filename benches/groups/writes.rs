@@ -88,7 +88,8 @@ impl Cluster {
                 hosts.push(host.start()?);
             }
         }
-        let mut cluster = Self { hosts, groups: Vec::new(), runtimes: runtimes.clone(), _directory: directory };
+        let mut cluster =
+            Self { hosts, groups: Vec::new(), runtimes: runtimes.clone(), _directory: directory };
         if groups == 0 {
             cluster.add(vec![alone]).await?;
         }
@@ -105,7 +106,8 @@ impl Cluster {
 
     /// Warms up `groups`, and adds them to the cluster.
     async fn add(&mut self, groups: Vec<Vec<Node<Sink>>>) -> Result<(), Failure> {
-        try_join_all(groups.iter().flat_map(|members| (0..WARM_UP).map(|_| members[0].propose(COMMAND)))).await?;
+        try_join_all(groups.iter().flat_map(|members| (0..WARM_UP).map(|_| members[0].propose(COMMAND))))
+            .await?;
         self.groups.extend(groups);
         Ok(())
     }
@@ -133,7 +135,8 @@ impl Cluster {
     /// its groups round-robin, and shares them with other clients only if there are too few groups.
     async fn load(&self, leaders: &[Node<Sink>], time: Duration) -> Result<Measured, Failure> {
         let (mut loads, mut counters, mut groups_before) = (Vec::new(), Vec::new(), 0);
-        let (failed, cpu_before) = (Arc::new(AtomicUsize::new(0)), cpu_time(process::id()).unwrap_or_default());
+        let (failed, cpu_before) =
+            (Arc::new(AtomicUsize::new(0)), cpu_time(process::id()).unwrap_or_default());
         for (id, runtime) in IDS.into_iter().zip(&self.runtimes) {
             let led: Vec<_> = leaders.iter().filter(|leader| leader.id().0 == id).cloned().collect();
             let clients_of = |groups| CLIENTS * groups / leaders.len();
@@ -251,8 +254,10 @@ fn main() -> Result<(), Failure> {
             0 => println!("\nEach host has a runtime with 1 thread:\n"),
             _ => println!("\nThe hosts share a runtime with {threads} thread(s):\n"),
         }
-        let runtime = |_| Builder::new_multi_thread().worker_threads(threads.max(1) as usize).enable_all().build();
-        let runtimes: Vec<Runtime> = (0..if threads == 0 { 3 } else { 1 }).map(runtime).collect::<Result<_, _>>()?;
+        let runtime =
+            |_| Builder::new_multi_thread().worker_threads(threads.max(1) as usize).enable_all().build();
+        let runtimes: Vec<Runtime> =
+            (0..if threads == 0 { 3 } else { 1 }).map(runtime).collect::<Result<_, _>>()?;
         runtimes[0].block_on(measure(&[0, 1, 2].map(|at| runtimes[at % runtimes.len()].handle().clone())))?;
     }
     Ok(())
@@ -282,11 +287,14 @@ async fn measure(runtimes: &[Handle; 3]) -> Result<(), Failure> {
 
 /// Prints a row for each number of groups, with the medians of its rounds.
 fn print_rates(counts: &[u32], results: &[Vec<Measured>]) {
-    println!("| groups | writes per second | % of the first row | p50 ms | p99 ms | CPU µs per write | failed |");
+    println!(
+        "| groups | writes per second | % of the first row | p50 ms | p99 ms | CPU µs per write | failed |"
+    );
     println!("|---|---|---|---|---|---|---|");
     for (count, rounds) in counts.iter().zip(results) {
         let median_of = |figure: fn(&Measured) -> f64| median(&rounds.iter().map(figure).collect::<Vec<_>>());
-        let share = |(it, first): (&Measured, &Measured)| 100.0 * it.outcome.per_second / first.outcome.per_second;
+        let share =
+            |(it, first): (&Measured, &Measured)| 100.0 * it.outcome.per_second / first.outcome.per_second;
         println!(
             "| {} | {:.0} | {:.0} | {:.2} | {:.2} | {:.1} | {} |",
             if *count == 0 { "1, without a host".to_owned() } else { count.to_string() },

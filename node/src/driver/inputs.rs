@@ -18,6 +18,7 @@ use crate::driver::snapshot_io::ChunkReport;
 use crate::handle::budget::Budget;
 use crate::handle::permit::PermitIssuer;
 use crate::handle::request::Request;
+use crate::prefetch::Region;
 use crate::readiness::Readiness;
 use crate::worker::Feedback;
 
@@ -110,6 +111,12 @@ impl<S: StateMachine> Inputs<S> {
         for source in [handles, transport, worker, loading, chunks, log] {
             source.set_waker(task);
         }
+    }
+
+    /// Returns the wake flags that most polls read.
+    pub(crate) fn regions(&self) -> [Region; 4] {
+        let Sources { handles, transport, worker, log, .. } = &self.readiness;
+        [handles, transport, worker, log].map(Readiness::region)
     }
 
     /// Frees the unused capacity of the event buffers.

@@ -116,7 +116,8 @@ impl StatusPublisher {
         self.stale = published != current;
         let is_urgent =
             published.generation() != current.generation() || published.details != current.details;
-        if self.stale && replica.is_hosted() && now < self.refresh_at && self.update_indexes(replica, current) {
+        if self.stale && replica.is_hosted() && now < self.refresh_at && self.update_indexes(replica, current)
+        {
             return false;
         }
         let due = self.stale && (now >= self.next || is_urgent);
@@ -140,8 +141,11 @@ impl StatusPublisher {
     /// A group of a host may get one write in [`PUBLISH_INTERVAL`] or fewer. A new status and a timer would then be needed for each write.
     fn update_indexes<E: Engine, P, R>(&mut self, replica: &Replica<E, P, R>, current: StatusKey) -> bool {
         let StatusKey { engine_status: EngineStatus { last, commit, .. }, applied, .. } = current;
-        let with_indexes =
-            |key: StatusKey| StatusKey { engine_status: EngineStatus { last, commit, ..key.engine_status }, applied, ..key };
+        let with_indexes = |key: StatusKey| StatusKey {
+            engine_status: EngineStatus { last, commit, ..key.engine_status },
+            applied,
+            ..key
+        };
         if self.published.map(with_indexes) != Some(current) || self.channel.is_watched() {
             return false;
         }

@@ -46,12 +46,20 @@ struct Bundles {
 
 impl Outbox {
     pub(crate) fn new(frame_bytes_max: usize) -> Self {
-        Self { lanes: Default::default(), bundle_bytes_max: frame_bytes_max.min(BUNDLE_BYTES), backlog: Arc::default() }
+        Self {
+            lanes: Default::default(),
+            bundle_bytes_max: frame_bytes_max.min(BUNDLE_BYTES),
+            backlog: Arc::default(),
+        }
     }
 
     /// Returns an empty outbox for the same peer, whose frames count towards the limits of this outbox. See [`append`](Self::append).
     pub(crate) fn child(&self) -> Self {
-        Self { lanes: Default::default(), bundle_bytes_max: self.bundle_bytes_max, backlog: self.backlog.clone() }
+        Self {
+            lanes: Default::default(),
+            bundle_bytes_max: self.bundle_bytes_max,
+            backlog: self.backlog.clone(),
+        }
     }
 
     /// Moves the frames of `child` behind the frames and signals of this outbox. Returns whether there were any.
@@ -133,7 +141,10 @@ impl Outbox {
                         is_blocked = true;
                         break;
                     }
-                    sent => self.set_unreachable(matches!(sent, Err(SendError::Unreachable | SendError::UnknownPeer))),
+                    sent => self.set_unreachable(matches!(
+                        sent,
+                        Err(SendError::Unreachable | SendError::UnknownPeer)
+                    )),
                 }
                 self.backlog.bytes[lane as usize].fetch_sub(bundle.len(), Relaxed);
                 self.lanes[lane as usize].closed.pop_front();

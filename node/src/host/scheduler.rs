@@ -20,7 +20,7 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::atomic::Ordering::{AcqRel, Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, Wake, Waker};
 
 use consensus_api::GroupId;
@@ -29,7 +29,7 @@ use replica::caught;
 use tokio::task::{unconstrained, yield_now};
 
 use crate::lock::lock;
-use crate::prefetch::Region;
+use crate::prefetch::{HotRegions, Region};
 
 /// Maximum number of replicas that a round takes from one queue. It bounds the time that frames and log writes wait for the round's end.
 const ROUND_JOBS_MAX: usize = 256;
@@ -72,9 +72,23 @@ struct Job {
     /// The number of the job's queue.
     home: usize,
     id: u64,
-    /// The future and the replica's state, which are prefetched while the job before this job runs.
-    regions: [Region; 2],
+    /// The memory that most polls use, which is prefetched while the previous job runs.
+    regions: OnceLock<(Region, HotRegions)>,
     scheduler: Arc<Scheduler>,
+}
+
+impl Job {
+    /// Returns the job's waker. All wakers are made at this one place, so that [`Waker::will_wake`] recognizes them.
+    #[inline(never)]
+    fn waker(self: &Arc<Self>) -> Waker {
+        self.clone().into()
+    }
+
+    fn prefetch(&self) {
+        if let Some((future, regions)) = self.regions.get() {
+            regions.iter().chain([future]).for_each(|region| region.prefetch());
+        }
+    }
 }
 
 impl Wake for Job {
@@ -84,8 +98,7 @@ impl Wake for Job {
 
     fn wake_by_ref(self: &Arc<Self>) {
         if self.state.fetch_or(WOKEN, AcqRel) == 0 {
-            self.scheduler.push(self.clone());
-            self.scheduler.wake_idle_worker(self.home);
+            self.scheduler.schedule(self.clone());
         }
     }
 }
@@ -104,7 +117,12 @@ impl Scheduler {
 
     /// Returns all workers. Call it once.
     pub(crate) fn workers(self: &Arc<Self>) -> impl Iterator<Item = Worker> {
-        (0..self.slots.len()).map(|number| Worker { scheduler: self.clone(), number, other: number })
+        (0..self.slots.len()).map(|number| Worker {
+            scheduler: self.clone(),
+            number,
+            other: number,
+            has_backlog: false,
+        })
     }
 
     pub(crate) fn worker_count(&self) -> usize {
@@ -117,19 +135,26 @@ impl Scheduler {
         ((u64::from(group.0.wrapping_mul(0x9E37_79B9)) * self.slots.len() as u64) >> 32) as usize
     }
 
-    /// Runs `future` until it completes or panics. Drops it if the scheduler is closed, like a runtime that has shut down.
-    /// `state` is the memory that most polls of `future` use.
-    pub(crate) fn spawn(self: &Arc<Self>, group: GroupId, future: BoxFuture<'static, ()>, state: Region) {
+    /// Runs a future until it completes or panics. Drops it if the scheduler is closed, like a runtime that has shut down. `build` gets the
+    /// future's waker, and returns the future with the memory that most of its polls use.
+    pub(crate) fn spawn(
+        self: &Arc<Self>,
+        group: GroupId,
+        build: impl FnOnce(&Waker) -> (BoxFuture<'static, ()>, HotRegions),
+    ) {
         let job = Arc::new(Job {
-            regions: [Region::of(&*future), state],
-            state: AtomicU8::new(0),
-            future: Mutex::new(Some(future)),
+            state: AtomicU8::new(WOKEN),
+            future: Mutex::new(None),
             home: self.home(group),
             id: self.next_id.fetch_add(1, Relaxed),
+            regions: OnceLock::new(),
             scheduler: self.clone(),
         });
+        let (future, regions) = build(&job.waker());
+        job.regions.get_or_init(|| (Region::of(&*future), regions));
+        *lock(&job.future) = Some(future);
         lock(&self.jobs).insert(job.id, job.clone());
-        if self.is_closed.load(SeqCst) { self.end(&job) } else { job.wake() }
+        if self.is_closed.load(SeqCst) { self.end(&job) } else { self.schedule(job) }
     }
 
     /// Drops all futures, and ends the workers. Waits for the polls in progress.
@@ -159,6 +184,13 @@ impl Scheduler {
         }
     }
 
+    /// Queues a job, and wakes a worker for it.
+    fn schedule(&self, job: Arc<Job>) {
+        let first = job.home;
+        self.push(job);
+        self.wake_idle_worker(first);
+    }
+
     /// Wakes one idle worker, if there is any. Prefers the worker `first`.
     fn wake_idle_worker(&self, first: usize) {
         if self.idle.load(SeqCst) > 0 {
@@ -179,10 +211,10 @@ impl Scheduler {
         for _ in 0..ready {
             let mut jobs = lock(queue);
             let Some(job) = jobs.pop_front() else { return };
-            let next = jobs.front().map(|next| next.regions);
+            let next = jobs.front().cloned();
             jobs.get(1).into_iter().for_each(|later| Region::of(&**later).prefetch());
             drop(jobs);
-            next.into_iter().flatten().for_each(Region::prefetch);
+            next.into_iter().for_each(|next| next.prefetch());
             self.poll(job);
         }
     }
@@ -190,7 +222,7 @@ impl Scheduler {
     /// Polls a job that was taken from its queue. A job that is woken meanwhile goes to the end of the queue.
     fn poll(&self, job: Arc<Job>) {
         job.state.swap(RUNNING, AcqRel);
-        let waker = Waker::from(job.clone());
+        let waker = job.waker();
         let poll = || lock(&job.future).as_mut().map(|it| it.as_mut().poll(&mut Context::from_waker(&waker)));
         if caught(poll) != Ok(Some(Poll::Pending)) {
             self.end(&job);
@@ -207,6 +239,8 @@ pub(crate) struct Worker {
     number: usize,
     /// The other queue that the last round has served.
     other: usize,
+    /// Whether any replica was ready at the end of the last round.
+    has_backlog: bool,
 }
 
 impl Worker {
@@ -217,7 +251,7 @@ impl Worker {
             is_first_poll = !is_first_poll;
             if is_first_poll {
                 // Tokio polls a woken task before the other ready tasks. Queue behind them, so that their requests and frames share the round.
-                self.scheduler.take_waker(self.number);
+                self.resume();
                 cx.waker().wake_by_ref();
             } else if self.round(cx.waker()) {
                 // `yield_now` schedules the next poll after the runtime has polled its sockets.
@@ -227,6 +261,13 @@ impl Worker {
         });
         // Tokio's budget is meant for one replica. Here it would make the later replicas of a round miss their events.
         unconstrained(rounds).await;
+    }
+
+    /// Marks this worker as not idle. If it was woken for a new replica although it has a backlog, passes the wake-up on.
+    fn resume(&self) {
+        if self.scheduler.take_waker(self.number).is_none() && self.has_backlog {
+            self.scheduler.wake_idle_worker(self.number);
+        }
     }
 
     /// Runs a round, and then registers `waker` for the next replica that becomes ready. Returns whether any replica is ready already.
@@ -246,7 +287,8 @@ impl Worker {
             scheduler.idle.fetch_add(1, SeqCst);
         }
         drop(registered);
-        (0..slots.len()).any(|number| is_ready(&number))
+        self.has_backlog = (0..slots.len()).any(|number| is_ready(&number));
+        self.has_backlog
     }
 }
 

@@ -231,7 +231,8 @@ fn start(
 
 /// Spawns a worker for each thread of `runtime`. A simulation has one thread, so its seed selects the number of workers.
 fn start_workers(runtime: &Handle, simulation_seed: Option<u64>) -> Arc<Scheduler> {
-    let count = simulation_seed.map_or_else(|| runtime.metrics().num_workers(), |seed| 1 + (seed % 3) as usize);
+    let count =
+        simulation_seed.map_or_else(|| runtime.metrics().num_workers(), |seed| 1 + (seed % 3) as usize);
     let scheduler = Scheduler::new(count);
     scheduler.workers().for_each(|worker| drop(runtime.spawn(worker.run())));
     scheduler
