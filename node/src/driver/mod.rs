@@ -1,4 +1,4 @@
-//! [`Driver`]: the tokio task that runs a replica. Each node has its own driver.
+//! [`Driver`]: the task that runs a replica. Each node has its own driver: a tokio task, or a job of its host's scheduler.
 //!
 //! All changes to a node go through this task (*Patterns of Distributed Systems*, "Singular Update Queue"). Each *round* collects events,
 //! advances the replica, and executes its outputs. Results that are available at once, such as a write to a log in memory, are handled in

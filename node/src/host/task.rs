@@ -163,7 +163,7 @@ impl Task {
         }
     }
 
-    /// Reports to the groups other than 0 that the process of `node` has ended. Quiescent groups learn it from the link, in batches.
+    /// Reports to the groups other than 0 that the process of `node` has ended. Quiescent groups learn it from the link.
     fn report_down(&mut self, node: NodeId, mailboxes: &Mailboxes) {
         if let Some(peer) = lock(&self.state.shared.peers).by_node.get_mut(&node) {
             peer.link.record_down(&mut self.actions);
