@@ -122,7 +122,8 @@ fn follower_after_partition_catches_up_without_snapshot<E: Engine>() {
     load(&mut cluster, &all(), 4 * HEARTBEAT);
     let has_caught_up = |cluster: &Cluster<E>| {
         let mut applied = all().into_iter().map(|group| cluster.applied(group));
-        applied.all(|applied| applied.values().min() == applied.values().max())
+        // A replica that has applied no command is not in the map.
+        applied.all(|applied| applied.len() == 3 && applied.values().min() == applied.values().max())
     };
     assert!(!cluster.run_until(3 * HEARTBEAT, has_caught_up));
     cluster.simulation.heal();
