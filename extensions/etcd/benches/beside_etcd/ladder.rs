@@ -24,7 +24,7 @@ const VALUE: &[u8] = &[7; 1024];
 const FIRST_RATE: u32 = 1000;
 const RATE_MAX: u32 = 1_024_000;
 /// The maximum duration of the long run, as a multiple of the duration of a step.
-const LONG_RUN_STEPS_MAX: u32 = 12;
+const LONG_RUN_STEPS_MAX: u32 = 16;
 
 /// A cluster and its results so far.
 struct Contestant {

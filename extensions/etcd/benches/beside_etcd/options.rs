@@ -44,7 +44,7 @@ pub struct Options {
     #[arg(long, value_name = "CASE", value_delimiter = ',')]
     only: Vec<Case>,
     /// The duration of one measurement
-    #[arg(long, default_value = "2", default_value_if("short", "true", "0.2"), value_parser = seconds)]
+    #[arg(long, default_value = "1.5", default_value_if("short", "true", "0.2"), value_parser = seconds)]
     pub seconds: Duration,
     /// The number of measurements for each figure. The ladder measures each rate once
     #[arg(long, default_value = "3", default_value_if("short", "true", "1"))]
