@@ -106,8 +106,9 @@ impl Cluster {
 
     /// Warms up `groups`, and adds them to the cluster.
     async fn add(&mut self, groups: Vec<Vec<Node<Sink>>>) -> Result<(), Failure> {
-        try_join_all(groups.iter().flat_map(|members| (0..WARM_UP).map(|_| members[0].propose(COMMAND))))
-            .await?;
+        try_join_all(groups.iter().map(|members| members[0].wait_for_leader())).await?;
+        // A write that times out on an overloaded machine does not end the run.
+        join_all(groups.iter().flat_map(|members| (0..WARM_UP).map(|_| members[0].propose(COMMAND)))).await;
         self.groups.extend(groups);
         Ok(())
     }
