@@ -93,7 +93,7 @@ impl Cluster {
         if groups == 0 {
             cluster.add(vec![alone]).await?;
         }
-        for batch in Vec::from_iter(1..=groups).chunks(START_BATCH) {
+        for batch in (1..=groups).collect::<Vec<_>>().chunks(START_BATCH) {
             let members = |group: &u32| {
                 cluster.hosts.iter().map(|host| host.group(*group, IDS, Sink(0)).start()).collect()
             };

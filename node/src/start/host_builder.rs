@@ -178,16 +178,14 @@ fn start(
     let timing = options.timing();
     let quiesces = config.rests && timing.election_timeout_min / HEARTBEATS_MIN >= timing.heartbeat;
     let quiesce_after = quiesces.then(|| timing.heartbeat.saturating_mul(config.rest_after_heartbeats));
-    let HostConfig { cache_bytes_max, apply_bytes_max, .. } = config;
-    let is_substitute = recovered.is_substitute;
     let settings = Settings {
         node,
         timing,
         quiesce_after,
         frame_bytes_max,
-        cache_bytes_max,
-        apply_bytes_max,
-        is_substitute,
+        cache_bytes_max: config.cache_bytes_max,
+        apply_bytes_max: config.apply_bytes_max,
+        is_substitute: recovered.is_substitute,
     };
     let cores = thread::available_parallelism().map_or(1, NonZeroUsize::get);
     let pool =

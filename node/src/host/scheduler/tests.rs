@@ -169,7 +169,7 @@ fn round_polls_ready_jobs_once_in_order_and_then_wakes_host() {
         spawn(&scheduler, group, poll_fn(poll));
     }
     let (mut worker, max) = (scheduler.workers().next().unwrap(), ROUND_JOBS_MAX as u32);
-    for expected in [Vec::from_iter(0..max), (max..max + 2).chain(0..max - 2).collect()] {
+    for expected in [(0..max).collect::<Vec<_>>(), (max..max + 2).chain(0..max - 2).collect()] {
         assert!(worker.round(Waker::noop()));
         assert!(polls.try_iter().eq(expected.into_iter().map(|group| (group, false))));
         assert!(host.0.swap(false, SeqCst));
