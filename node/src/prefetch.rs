@@ -10,9 +10,6 @@ const LINE_BYTES: usize = 64;
 /// The locality argument of [`branches::prefetch_read_data`] that selects all cache levels.
 const ALL_LEVELS: i32 = 0;
 
-/// The memory that most polls of a replica use: its driver, log, mailbox and wake flags.
-pub(crate) type HotRegions = [Region; 8];
-
 /// The address range of a value. It does not borrow the value, because a prefetch of any address has no effect on the program.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Region {

@@ -4,8 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
-use crate::prefetch::Region;
-
 /// The waker of one event source. The source is polled again only after it has used the waker, because polling an idle source is often more
 /// expensive than handling an event.
 pub(crate) struct Readiness {
@@ -51,11 +49,6 @@ impl Readiness {
         if !self.flag.task.will_wake(task) {
             *self = Self::of(task);
         }
-    }
-
-    /// Returns the memory that each poll reads.
-    pub(crate) fn region(&self) -> Region {
-        Region::of(&self.flag.is_set)
     }
 
     /// Forces the next poll, even without a wake-up.

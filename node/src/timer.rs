@@ -4,7 +4,6 @@ use std::task::Waker;
 
 use consensus_api::{Time, Timer};
 
-use crate::prefetch::Region;
 use crate::readiness::Readiness;
 
 /// A timer that is reset only for an earlier deadline, so a deadline that moves later costs nothing.
@@ -25,11 +24,6 @@ impl DriverTimer {
     /// Makes the timer wake `task`.
     pub(crate) fn set_waker(&mut self, task: &Waker) {
         self.source.set_waker(task);
-    }
-
-    /// Returns the memory outside this value that each poll reads.
-    pub(crate) fn region(&self) -> Region {
-        self.source.region()
     }
 
     pub(crate) fn set_no_later_than(&mut self, deadline: Time) {

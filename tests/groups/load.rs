@@ -153,7 +153,18 @@ fn all_properties_hold_on_busy_hosts_under_each_fault<E: Engine>() {
     }
 }
 
+fn quiescent_groups_of_killed_host_elect_before_timeout<E: Engine>() {
+    let mut cluster = quiescent_cluster::<E>(7);
+    let killed = cluster.leader(1).unwrap();
+    cluster.simulation.kill(killed);
+    let have_leaders = |cluster: &Cluster<E>| {
+        all().into_iter().all(|group| cluster.leader(group).is_some_and(|leader| leader != killed))
+    };
+    assert!(cluster.run_until(5 * HEARTBEAT, have_leaders), "{}", cluster.simulation.journal());
+}
+
 with_leaders! {
+    quiescent_groups_of_killed_host_elect_before_timeout,
     writes_one_follower_paused_stay_fast,
     followers_under_load_do_not_lag,
     last_commit_reaches_followers_before_next_heartbeat,

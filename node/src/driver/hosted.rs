@@ -1,25 +1,11 @@
 //! The parts of a driver's round that apply only to a group of a host.
 
 use consensus_api::{Engine, LogStorage, StateMachine, Time, Transport, TransportEvent};
-use tracing::Instrument;
 
 use crate::driver::Driver;
-use crate::host::group_transport::GroupTransport;
 use crate::host::hosted_group::HostedGroup;
-use crate::prefetch::Region;
 
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
-    /// Runs the driver on the workers of its host, in the current tracing span. `log` is the memory of the group's log.
-    pub(crate) fn spawn_on_host(mut self: Box<Self>, transport: &GroupTransport, log: Region) {
-        transport.shared.scheduler.spawn(transport.group, |waker| {
-            self.register(waker);
-            let [handles, frames, worker, durable] = self.inputs.regions();
-            let (driver, mailbox) = (Region::of(&*self), Region::of(&*transport.mailbox));
-            let regions = [handles, frames, worker, durable, self.timer.region(), mailbox, log, driver];
-            (Box::pin(self.run().in_current_span()), regions)
-        });
-    }
-
     /// Passes the host's notices and host heartbeats to the replica.
     pub(super) fn take_notices(&mut self, now: Time) {
         let Some(hosted) = &mut self.hosted else { return };

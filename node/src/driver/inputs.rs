@@ -18,7 +18,6 @@ use crate::driver::snapshot_io::ChunkReport;
 use crate::handle::budget::Budget;
 use crate::handle::permit::PermitIssuer;
 use crate::handle::request::Request;
-use crate::prefetch::Region;
 use crate::readiness::Readiness;
 use crate::worker::Feedback;
 
@@ -111,12 +110,6 @@ impl<S: StateMachine> Inputs<S> {
         for source in [handles, transport, worker, loading, chunks, log] {
             source.set_waker(task);
         }
-    }
-
-    /// Returns the wake flags that most polls read.
-    pub(crate) fn regions(&self) -> [Region; 4] {
-        let Sources { handles, transport, worker, log, .. } = &self.readiness;
-        [handles, transport, worker, log].map(Readiness::region)
     }
 
     /// Frees the unused capacity of the event buffers.

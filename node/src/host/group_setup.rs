@@ -8,7 +8,6 @@ use replica::NodeConfig;
 
 use crate::host::group_transport::GroupRegistration;
 use crate::lock::lock;
-use crate::prefetch::Region;
 
 /// Number of distinct values of each kind that stay interned. A further value replaces the most recent value.
 const INTERNED_MAX: usize = 64;
@@ -17,8 +16,6 @@ const INTERNED_MAX: usize = 64;
 pub(crate) struct GroupSetup {
     pub(crate) registration: GroupRegistration,
     pub(crate) interned: Arc<Interned>,
-    /// The memory of the group's log.
-    pub(crate) log_region: Region,
     /// The seed of all randomness, in a simulation.
     pub(crate) simulation_seed: Option<u64>,
 }

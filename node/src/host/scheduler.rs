@@ -20,7 +20,7 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::atomic::Ordering::{AcqRel, Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 
 use consensus_api::GroupId;
@@ -29,7 +29,7 @@ use replica::caught;
 use tokio::task::{unconstrained, yield_now};
 
 use crate::lock::lock;
-use crate::prefetch::{HotRegions, Region};
+use crate::prefetch::Region;
 
 /// Maximum number of replicas that a round takes from one queue. It bounds the time that frames and log writes wait for the round's end.
 const ROUND_JOBS_MAX: usize = 256;
@@ -72,23 +72,9 @@ struct Job {
     /// The number of the job's queue.
     home: usize,
     id: u64,
-    /// The memory that most polls use, which is prefetched while the previous job runs.
-    regions: OnceLock<(Region, HotRegions)>,
+    /// The future and the replica's state, which are prefetched while the previous job runs.
+    regions: [Region; 2],
     scheduler: Arc<Scheduler>,
-}
-
-impl Job {
-    /// Returns the job's waker. All wakers are made at this one place, so that [`Waker::will_wake`] recognizes them.
-    #[inline(never)]
-    fn waker(self: &Arc<Self>) -> Waker {
-        self.clone().into()
-    }
-
-    fn prefetch(&self) {
-        if let Some((future, regions)) = self.regions.get() {
-            regions.iter().chain([future]).for_each(|region| region.prefetch());
-        }
-    }
 }
 
 impl Wake for Job {
@@ -135,24 +121,17 @@ impl Scheduler {
         ((u64::from(group.0.wrapping_mul(0x9E37_79B9)) * self.slots.len() as u64) >> 32) as usize
     }
 
-    /// Runs a future until it completes or panics. Drops it if the scheduler is closed, like a runtime that has shut down. `build` gets the
-    /// future's waker, and returns the future with the memory that most of its polls use.
-    pub(crate) fn spawn(
-        self: &Arc<Self>,
-        group: GroupId,
-        build: impl FnOnce(&Waker) -> (BoxFuture<'static, ()>, HotRegions),
-    ) {
+    /// Runs `future` until it completes or panics. Drops it if the scheduler is closed, like a runtime that has shut down. `state` is the
+    /// memory that most polls of `future` use.
+    pub(crate) fn spawn(self: &Arc<Self>, group: GroupId, future: BoxFuture<'static, ()>, state: Region) {
         let job = Arc::new(Job {
             state: AtomicU8::new(WOKEN),
-            future: Mutex::new(None),
+            regions: [Region::of(&*future), state],
+            future: Mutex::new(Some(future)),
             home: self.home(group),
             id: self.next_id.fetch_add(1, Relaxed),
-            regions: OnceLock::new(),
             scheduler: self.clone(),
         });
-        let (future, regions) = build(&job.waker());
-        job.regions.get_or_init(|| (Region::of(&*future), regions));
-        *lock(&job.future) = Some(future);
         lock(&self.jobs).insert(job.id, job.clone());
         if self.is_closed.load(SeqCst) { self.end(&job) } else { self.schedule(job) }
     }
@@ -211,10 +190,10 @@ impl Scheduler {
         for _ in 0..ready {
             let mut jobs = lock(queue);
             let Some(job) = jobs.pop_front() else { return };
-            let next = jobs.front().cloned();
+            let next = jobs.front().map(|next| next.regions);
             jobs.get(1).into_iter().for_each(|later| Region::of(&**later).prefetch());
             drop(jobs);
-            next.into_iter().for_each(|next| next.prefetch());
+            next.into_iter().flatten().for_each(Region::prefetch);
             self.poll(job);
         }
     }
@@ -222,7 +201,7 @@ impl Scheduler {
     /// Polls a job that was taken from its queue. A job that is woken meanwhile goes to the end of the queue.
     fn poll(&self, job: Arc<Job>) {
         job.state.swap(RUNNING, AcqRel);
-        let waker = job.waker();
+        let waker = Waker::from(job.clone());
         let poll = || lock(&job.future).as_mut().map(|it| it.as_mut().poll(&mut Context::from_waker(&waker)));
         if caught(poll) != Ok(Some(Poll::Pending)) {
             self.end(&job);

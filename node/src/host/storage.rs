@@ -10,8 +10,6 @@ use consensus_api::{
     LogStorage, Recovered, RecoveredGroups, SnapshotStorage, StorageError, WriteSeq,
 };
 
-use crate::prefetch::Region;
-
 /// A group storage of any type.
 pub(crate) type AnyStorage = Box<dyn GroupStorage<Log = AnyLog>>;
 
@@ -20,13 +18,6 @@ struct ErasedReader<T>(T);
 
 /// The log of a group, of any type.
 pub(crate) struct AnyLog(Box<dyn LogStorage<Reader = AnyReader>>);
-
-impl AnyLog {
-    /// Returns the memory of the boxed log.
-    pub(crate) fn region(&self) -> Region {
-        Region::of(&*self.0)
-    }
-}
 
 /// A log reader of any type.
 #[derive(Clone)]

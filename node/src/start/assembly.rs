@@ -22,6 +22,7 @@ use crate::host::group_setup::GroupSetup;
 use crate::host::hosted_group::HostedGroup;
 use crate::metrics::Metrics;
 use crate::pool::{FILE_THREADS, Pool, Pools, READ_THREADS};
+use crate::prefetch::Region;
 use crate::worker::WorkerSetup;
 use crate::worker::placement::Placement;
 use crate::worker::port::{Threads, WorkerPort};
@@ -63,7 +64,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
             group_transport.map(|group_transport| group_transport.shared.budget.clone()),
         );
         let pools = group_transport.map(|group_transport| group_transport.shared.pools.clone());
-        let host = group_setup.as_ref().map(|setup| (setup.registration.transport.clone(), setup.log_region));
+        let scheduler = group_transport.map(|group_transport| group_transport.shared.scheduler.clone());
         let own_pool = || Pool::new("quorate-read", READ_THREADS, runtime.clone());
         let pool = pools.as_ref().map_or_else(own_pool, |pools| pools.reads.clone());
         let (publisher, status) =
@@ -111,10 +112,11 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
             metrics: Metrics::new(&identity, group),
         };
         let driver = Box::new(Driver::new(parts, worker, feedback));
+        let (state, driver) = (Region::of(&*driver), driver.run().in_current_span());
         let (group, sender) = (group.unwrap_or(GroupId::ZERO), RequestSender { requests, budget });
-        match host {
-            Some((transport, log)) => driver.spawn_on_host(&transport, log),
-            None => drop(runtime.spawn(driver.run().in_current_span())),
+        match scheduler {
+            Some(scheduler) => scheduler.spawn(group, Box::pin(driver), state),
+            None => drop(runtime.spawn(driver)),
         }
         Ok(Node::new(NodeShared::new(&identity, group, origin, sender, status, &config, resources)))
     }

@@ -106,12 +106,8 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
         let log = lock(&inner.state.storage).as_mut().ok_or(StorageError::Poisoned)?.log(group)?;
         let transport = registration.transport.clone();
         let seed = inner.simulation.as_ref().map(|random| lock(random).roll());
-        let group_setup = GroupSetup {
-            registration,
-            interned: inner.interned.clone(),
-            log_region: log.region(),
-            simulation_seed: seed,
-        };
+        let group_setup =
+            GroupSetup { registration, interned: inner.interned.clone(), simulation_seed: seed };
         let builder = Builder::<S, D, D, _, _>::new(inner.cluster.to_string(), node, members, machine);
         let builder = builder
             .storage(log)

@@ -32,7 +32,8 @@ impl StateMachine for Machine {
         let violations = state.group(group).history.check_apply(group, node, number, &self.ledger);
         let early =
             || (Property::Durability, format!("node {node} applies entry {}, which its log lacks", at.index));
-        state.violate_all(group, violations.into_iter().chain((!is_durable).then(early)));
+        let is_early = !is_durable && !state.applies_ahead;
+        state.violate_all(group, violations.into_iter().chain(is_early.then(early)));
         response
     }
 

@@ -85,8 +85,7 @@ impl Plan {
             groups: (1..=groups).map(|group| (GroupId(group), (1..=nodes).map(NodeId).collect())).collect(),
             restless: Vec::new(),
             host_config: HostConfig::default(),
-            // `Property::Durability` requires that a replica applies only the entries of its own log.
-            config: NodeConfig::default().apply_ahead_bytes_max(0),
+            config: NodeConfig::default(),
             faults: Vec::new(),
             group_faults: Vec::new(),
             gap: Duration::from_secs(1),
@@ -118,11 +117,11 @@ impl Plan {
         plan.setup.drift_ppm_max = one_of(rng, [100, 20_000]);
         let slowest = Duration::from_millis(one_of(rng, [2, 10, 30]));
         plan.setup.disk_delay = Duration::from_micros(100)..=slowest;
-        plan.config = plan
-            .config
+        plan.config = NodeConfig::default()
             .snapshot_every_entries(one_of(rng, [8, 40, 0]))
             .keep_bytes(one_of(rng, [0, 2 << 10, 1 << 20]))
-            .cache_bytes_max(one_of(rng, [0, 4 << 10, 1 << 20]));
+            .cache_bytes_max(one_of(rng, [0, 4 << 10, 1 << 20]))
+            .apply_ahead_bytes_max(one_of(rng, [0, 1 << 20]));
         plan
     }
 }

@@ -19,7 +19,7 @@ pub enum Property {
     /// A reopened log contains all batches that it reported durable, followed by a prefix of the other batches. A removed log stays removed,
     /// and its successor has another id.
     Disks,
-    /// A replica applies only what its log has reported durable.
+    /// If `apply_ahead_bytes_max` is 0, a replica applies only what its log has reported durable.
     Durability,
     /// No host and no replica stops or fails to start, unless its disk has failed.
     Survival,

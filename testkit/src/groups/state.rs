@@ -17,6 +17,8 @@ pub(super) type Violation = (Property, String);
 #[derive(Default)]
 pub(super) struct ClusterState {
     watched_by: Option<Property>,
+    /// Whether a replica may apply committed entries that its own log lacks.
+    pub(super) applies_ahead: bool,
     pub(super) violation: Option<Violation>,
     /// The group in which `violation` occurred, if it concerns a single group.
     pub(super) violation_group: Option<GroupId>,
@@ -57,7 +59,9 @@ pub(super) struct Placement {
 impl ClusterState {
     pub(super) fn new(plan: &Plan) -> Self {
         let without_heartbeats = plan.restless.iter().copied().collect();
-        let mut state = Self { watched_by: plan.watched_by, without_heartbeats, ..Self::default() };
+        let applies_ahead = plan.config.apply_ahead_bytes_max > 0;
+        let mut state =
+            Self { watched_by: plan.watched_by, applies_ahead, without_heartbeats, ..Self::default() };
         plan.groups.iter().for_each(|(group, members)| state.bootstrap(*group, members.clone()));
         state
     }

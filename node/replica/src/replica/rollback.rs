@@ -12,9 +12,10 @@
 //! Only the owner of the disk decides, and only about a state that its store has asserted. So a delayed or duplicated message costs a round
 //! trip at most, and never stops a node.
 
+use std::collections::BTreeMap;
+
 use bytes::{Buf, BufMut, Bytes};
 use consensus_api::{DurableState, Engine, Generation, Index, Message, NodeId, Role, StoreId, Time};
-use smallvec::SmallVec;
 
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::NodeMessage;
@@ -29,8 +30,7 @@ const SUSPICION_TIMEOUTS: u32 = 10;
 pub(crate) struct RollbackGuard {
     /// This node's history. `None` if the engine reports no durable state, or the store has no ID.
     history: Option<History>,
-    /// The record of each peer. Every message uses it, so the peers of a cluster of 3 are inline.
-    peers: SmallVec<[Peer; 2]>,
+    peers: BTreeMap<NodeId, Peer>,
 }
 
 /// The states of a store that one incarnation of its node accounts for.
@@ -46,7 +46,6 @@ struct History {
 /// The rollback state for one peer.
 #[derive(Clone, Copy, Default, Debug)]
 struct Peer {
-    node: NodeId,
     /// The peer's store.
     store: StoreId,
     /// The highest state that `store` has asserted.
@@ -82,12 +81,12 @@ impl RollbackGuard {
             first: DurableState::default(),
             last: DurableState::default(),
         });
-        Self { history, peers: SmallVec::new() }
+        Self { history, peers: BTreeMap::default() }
     }
 
     /// Schedules sending the history again, because frames to `peer` may have been lost.
     pub(crate) fn resend_history(&mut self, peer: NodeId) {
-        if let Some(peer) = self.peers.iter_mut().find(|known| known.node == peer) {
+        if let Some(peer) = self.peers.get_mut(&peer) {
             peer.has_history = false;
         }
     }
@@ -95,9 +94,7 @@ impl RollbackGuard {
     /// Handles a new connection to `peer`, which may have restarted.
     pub(crate) fn peer_connected(&mut self, peer: NodeId, cx: &mut Context) {
         self.resend_history(peer);
-        if let Some(known) =
-            self.peers.iter().find(|known| known.node == peer && known.seen != DurableState::default())
-        {
+        if let Some(known) = self.peers.get(&peer).filter(|known| known.seen != DurableState::default()) {
             send_states(peer, known.store, &[known.seen], cx);
         }
     }
@@ -112,7 +109,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             history.extend(state);
         }
         let proposes = matches!(self.cx.engine_status.role, Role::Leader | Role::Peer);
-        let is_due = self.rollback.peers.iter().find(|peer| peer.node == to).is_none_or(|peer| {
+        let is_due = self.rollback.peers.get(&to).is_none_or(|peer| {
             !peer.has_history
                 || proposes
                     && self.cx.now >= peer.report_at
@@ -204,13 +201,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     #[inline]
     fn rollback_peer(&mut self, node: NodeId) -> &mut Peer {
         let peers = &mut self.rollback.peers;
-        let at = peers.iter().position(|peer| peer.node == node).unwrap_or_else(|| {
+        if !peers.contains_key(&node) {
             let members = self.engine.membership();
-            peers.retain(|peer| members.contains(peer.node));
-            peers.push(Peer { node, ..Peer::default() });
-            peers.len() - 1
-        });
-        &mut peers[at]
+            peers.retain(|peer, _| members.contains(*peer));
+        }
+        peers.entry(node).or_default()
     }
 }
 

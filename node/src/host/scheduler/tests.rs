@@ -13,7 +13,7 @@ use super::*;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn spawn(scheduler: &Arc<Scheduler>, group: u32, future: impl Future<Output = ()> + Send + 'static) {
-    scheduler.spawn(GroupId(group), |_| (Box::pin(future), HotRegions::default()));
+    scheduler.spawn(GroupId(group), Box::pin(future), Region::of(&()));
 }
 
 /// A waker that records whether it was used.
