@@ -7,6 +7,7 @@ use quorate::{Error, NodeId};
 use testkit::groups::{Cluster, Plan};
 use testkit::hosts::{Fault, Task};
 
+use crate::files::Files;
 use crate::incidents::{HEARTBEAT, LATENCY_MAX, TIMEOUT, await_quiescence, start, start_with_large_segments};
 
 const GROUPS: u32 = 18;
@@ -154,7 +155,9 @@ fn all_properties_hold_on_busy_hosts_under_each_fault<E: Engine>() {
 }
 
 fn quiescent_groups_of_killed_host_elect_before_timeout<E: Engine>() {
-    let mut cluster = quiescent_cluster::<E>(7);
+    // The other tests of this file enable leases, with which only the timeout counts.
+    let mut cluster = Cluster::<E>::start(Plan::quiet(7, 3, GROUPS), Files::new, E::Options::default());
+    await_quiescence(&mut cluster, 3 * GROUPS as usize);
     let killed = cluster.leader(1).unwrap();
     cluster.simulation.kill(killed);
     let have_leaders = |cluster: &Cluster<E>| {

@@ -9,8 +9,10 @@ use testkit::groups::Plan;
 /// Returns the engine options of every replica for `plan`.
 #[allow(unused_variables, reason = "not every engine is compiled in")]
 pub(crate) fn of<E: Engine>(plan: &Plan) -> E::Options {
+    // Only without leases do followers replace a killed leader before their timeout.
+    let has_leases = plan.faults.is_empty() || plan.setup.seed % 4 != 1;
     // One clock may be fast while another is slow.
-    let lease_drift_ppm_max = Some(2 * plan.setup.drift_ppm_max as u32);
+    let lease_drift_ppm_max = has_leases.then_some(2 * plan.setup.drift_ppm_max as u32);
     let mut options = E::Options::default();
     let any: &mut dyn Any = &mut options;
     #[cfg(feature = "raft")]
