@@ -59,12 +59,11 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
         let (identity, origin) = (replica.identity().clone(), replica.shared_origin());
         let group_transport = group_setup.as_ref().map(|group_setup| &group_setup.registration.transport);
         let group = group_transport.map(|group_transport| group_transport.group);
-        let (budget, requests, receiver) = Budget::channel(
-            config.request_bytes_max,
-            group_transport.map(|group_transport| group_transport.shared.budget.clone()),
-        );
-        let pools = group_transport.map(|group_transport| group_transport.shared.pools.clone());
-        let scheduler = group_transport.map(|group_transport| group_transport.shared.scheduler.clone());
+        let host = group_transport.map(|group_transport| &group_transport.shared);
+        let (budget, requests, receiver) =
+            Budget::channel(config.request_bytes_max, host.map(|host| host.budget.clone()));
+        let pools = host.map(|host| host.pools.clone());
+        let scheduler = host.map(|host| host.scheduler.clone());
         let own_pool = || Pool::new("quorate-read", READ_THREADS, runtime.clone());
         let pool = pools.as_ref().map_or_else(own_pool, |pools| pools.reads.clone());
         let (publisher, status) =
