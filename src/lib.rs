@@ -168,6 +168,7 @@ pub mod disk;
 pub mod engine;
 #[cfg(all(feature = "raft", feature = "tcp", feature = "file", feature = "client"))]
 pub mod guide;
+pub mod health;
 pub mod host;
 pub mod local;
 pub mod machine;

@@ -63,6 +63,7 @@
 //! | the log | [`Entry`], its encoding in [`record`], [`ProposalId`], [`SessionOp`], [`Batch`], [`Op`], [`LogSummary`] |
 //! | storage | [`LogStorage`], [`SimpleLog`], [`SnapshotStorage`], [`GroupStorage`] |
 //! | networking | [`Transport`], [`Frame`], [`Lane`], [`Address`] |
+//! | health checks | [`health`] |
 //! | engines | [`Engine`], [`Event`], [`Effects`], [`Message`], [`Wire`], [`Invariants`] |
 //!
 //! Engines with a leader can be built from these parts:
@@ -89,6 +90,7 @@ mod encoding;
 mod engine;
 mod engine_support;
 mod error;
+pub mod health;
 mod log;
 mod membership;
 #[doc(hidden)]

@@ -74,6 +74,7 @@ pub use compat::MemoryLogs;
 pub use disk::{ApplyBatch, DiskError, DiskQueryable, DiskSnapshot, DiskStateMachine, Export, OnDisk};
 pub use handle::Node;
 pub use handle::changes::{Change, ChangeError, Changes};
+pub use handle::health::HealthCheckGuard;
 pub use host::channel::HostChannel;
 pub use host::config::HostConfig;
 pub use host::{Host, HostStatus};
@@ -82,9 +83,9 @@ pub use memory_log::{MemoryLog, MemoryReader};
 pub use outbox::{Delivery, Outbox, OutboxQueue};
 #[doc(inline)]
 pub use replica::{
-    AdminRequest, ApplyOn, ClusterVersion, LeaderMove, LeaderPlacement, MoveReason, NodeConfig,
-    PlacementReason, PlacementStatus, ReadLevel, Removal, SessionAnswer, SnapshotSource, Status,
-    StoreRefusal, Upgrade,
+    AdminRequest, ApplyOn, ClusterVersion, Contact, Health, HealthGauge, LeaderMove, LeaderPlacement, Link,
+    MemberHealth, MemberReport, MoveReason, NodeConfig, PlacementReason, PlacementStatus, Problem, ReadLevel,
+    Removal, SessionAnswer, SnapshotSource, Status, StoreRefusal, Upgrade,
 };
 // The released paths of the items in `low_level`.
 #[doc(hidden)]
@@ -96,7 +97,9 @@ pub use replica::{
 #[allow(deprecated, reason = "released names")]
 pub use replica::{CompactionPolicy, Options, Start};
 #[doc(hidden)]
-pub use replica::{UNIQUE_SESSION, WritePipeline, caught, outline_of_engine};
+pub use replica::{
+    UNIQUE_SESSION, WritePipeline, approximate, byte_size, caught, outline_of_engine, sentence,
+};
 pub use shared_memory_log::SharedMemoryLog;
 pub use start::builder::{Builder, NoStorage, NoTransport};
 pub use start::change_engine::change_engine;

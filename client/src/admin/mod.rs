@@ -8,7 +8,7 @@ use bytes::{Buf, Bytes};
 use consensus_api::{ClusterId, Error, GroupId, Index, Membership, NodeId};
 use credentials::Secret;
 use futures::future::join_all;
-use node::{PlacementStatus, Status};
+use node::{Health, PlacementStatus, Status};
 use tokio::time::timeout;
 
 use crate::client::credentials::ClientCredentials;
@@ -128,6 +128,16 @@ impl AdminClient {
             (address.as_str(), call_local(address, &host, &AdminCall::Groups, groups::decode).await)
         });
         join_all(lists).await
+    }
+
+    /// Returns the [health check](node::Node::health) of the first member that responds.
+    ///
+    /// # Errors
+    /// [`Error::NoLeader`] if no member is reachable. A member of a release without health checks closes the connection, which gives
+    /// [`Error::OutcomeUnknown`].
+    pub async fn health(&self) -> Result<Health, Error> {
+        let response = self.send_call(AdminCall::Health).await?;
+        Health::decode(&response).map_err(|error| invalid(WireError(error.0)))
     }
 
     /// Returns the leader's current membership.

@@ -46,13 +46,15 @@ pub(crate) enum AdminCall {
     },
     /// Runs a linearizable read without a query.
     NoopRead,
+    /// Runs a health check.
+    Health,
 }
 
 impl AdminCall {
     /// Returns the permission that this call requires.
     pub(crate) const fn permission(&self) -> Permission {
         match self {
-            Self::Status | Self::Members | Self::Groups | Self::NoopRead => Permission::Read,
+            Self::Status | Self::Members | Self::Groups | Self::NoopRead | Self::Health => Permission::Read,
             _ => Permission::Administer,
         }
     }
@@ -67,7 +69,7 @@ impl AdminCall {
 
     /// Returns whether this call is read-only, and therefore safe to retry.
     pub(crate) const fn is_read_only(&self) -> bool {
-        matches!(self, Self::Status | Self::Members | Self::Groups | Self::NoopRead)
+        matches!(self, Self::Status | Self::Members | Self::Groups | Self::NoopRead | Self::Health)
     }
 
     pub(crate) fn encode(&self, out: &mut BytesMut) {
@@ -88,6 +90,7 @@ impl AdminCall {
             Self::Groups => (14, None, ""),
             Self::NoopWrite { .. } => (15, None, ""),
             Self::NoopRead => (16, None, ""),
+            Self::Health => (17, None, ""),
         };
         out.put_u8(kind);
         out.put_u8(u8::from(node.is_some()));
@@ -120,6 +123,7 @@ impl AdminCall {
             14 => Self::Groups,
             15 => Self::NoopWrite { padding: from },
             16 => Self::NoopRead,
+            17 => Self::Health,
             _ => return Err(WireError("an unknown admin call")),
         })
     }
@@ -158,6 +162,7 @@ mod tests {
             AdminCall::Groups,
             AdminCall::NoopWrite { padding: Bytes::from_static(&[0, 255]) },
             AdminCall::NoopRead,
+            AdminCall::Health,
         ] {
             assert_eq!(AdminCall::decode(encoded(&call)), Ok(call));
         }
@@ -172,7 +177,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn decode_arbitrary_bytes_never_panics(kind in 0..18_u8, noise: Vec<u8>) {
+        fn decode_arbitrary_bytes_never_panics(kind in 0..19_u8, noise: Vec<u8>) {
             let _ = AdminCall::decode([&[kind], &noise[..]].concat().into());
         }
     }

@@ -33,6 +33,7 @@ pub(crate) async fn execute_admin_call<S: Queryable, D>(
         AdminCall::Status => {
             return Ok(status::encode(&status(), node.cluster_id(), node.leader_placement()));
         }
+        AdminCall::Health => return Ok(node.health().await.encode().into()),
         AdminCall::Members => return Ok(node.members().await?.encode()),
         AdminCall::TakeSnapshot => {
             return Ok(Bytes::copy_from_slice(&node.take_snapshot().await?.0.to_le_bytes()));

@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
+use consensus_api::health::Findings;
 use consensus_api::{ClusterName, Error, GroupId, NodeId, Queryable};
 use credentials::{ByteStream, Incoming, Socket};
 use node::{Host, Node};
@@ -42,6 +43,7 @@ pub struct ClientListener {
 struct Shared {
     cluster: ClusterName,
     node: NodeId,
+    address: SocketAddr,
     access: ClientAccess,
     /// Number of admitted connections.
     clients: Arc<AtomicUsize>,
@@ -101,11 +103,13 @@ impl ClientListenerConfig {
         node: Node<S, D>,
         access: ClientAccess,
     ) -> io::Result<ClientListener> {
-        let shared = Shared::new(node.cluster().clone(), node.id(), self, access, None)?;
+        let incoming = incoming.into();
+        let shared =
+            Shared::new(node.cluster().clone(), node.id(), incoming.local_addr(), self, access, None)?;
         shared.serve_group(node.clone());
-        let (address, accepting) = shared.listen(incoming.into());
+        let accepting = shared.listen(incoming);
         let accepting = runtime()?.spawn(node.supervise("its client listener", accepting));
-        Ok(ClientListener { address, shared, accepting })
+        Ok(ClientListener { address: shared.address, shared, accepting })
     }
 
     /// Opens a client listener like [`open_on_host`](Self::open_on_host), for connections that the service supplies.
@@ -118,10 +122,17 @@ impl ClientListenerConfig {
         host: &Host<D, E>,
         access: ClientAccess,
     ) -> io::Result<ClientListener> {
-        let shared =
-            Shared::new(host.cluster().clone(), host.id(), self, access, Some(Arc::new(host.clone())))?;
-        let (address, accepting) = shared.listen(incoming.into());
-        Ok(ClientListener { address, shared, accepting: runtime()?.spawn(accepting) })
+        let incoming = incoming.into();
+        let shared = Shared::new(
+            host.cluster().clone(),
+            host.id(),
+            incoming.local_addr(),
+            self,
+            access,
+            Some(Arc::new(host.clone())),
+        )?;
+        let accepting = shared.listen(incoming);
+        Ok(ClientListener { address: shared.address, shared, accepting: runtime()?.spawn(accepting) })
     }
 }
 
@@ -176,17 +187,18 @@ impl Shared {
     fn new(
         cluster: ClusterName,
         node: NodeId,
+        address: SocketAddr,
         config: ClientListenerConfig,
         access: ClientAccess,
         host: Option<Arc<dyn AnyHost>>,
     ) -> io::Result<Arc<Self>> {
         config.check().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
         let (clients, limits) = (Arc::default(), Arc::new(Limits::new(config)));
-        Ok(Arc::new(Self { cluster, node, access, clients, limits, served: Mutex::default(), host }))
+        Ok(Arc::new(Self { cluster, node, address, access, clients, limits, served: Mutex::default(), host }))
     }
 
-    /// Returns the local address of `incoming`, and its accept loop.
-    fn listen(self: &Arc<Self>, incoming: Incoming) -> (SocketAddr, impl Future<Output = ()> + use<>) {
+    /// Returns the accept loop of `incoming`.
+    fn listen(self: &Arc<Self>, incoming: Incoming) -> impl Future<Output = ()> + use<> {
         if self.access.is_open_to(Permission::Write) && !incoming.is_local() {
             tracing::warn!(
                 node = self.node.0,
@@ -195,12 +207,19 @@ impl Shared {
         }
         let shared = self.clone();
         let serve = move |stream, is_admitted| shared.clone().serve(stream, is_admitted);
-        (incoming.local_addr(), accept(incoming, self.limits.config.connections_max, serve))
+        accept(incoming, self.limits.config.connections_max, serve)
     }
 
     fn serve_group<S: Queryable, D: 'static>(&self, node: Node<S, D>) {
+        let address = self.address;
+        let report = move |findings: &mut Findings| {
+            // Connections that do not come from a TCP listener have port 0.
+            if address.port() != 0 {
+                findings.client_address = Some(address.to_string());
+            }
+        };
         let (group, service) =
-            (node.group(), Arc::new(GroupService::new(node, self.host.clone(), self.limits.clone())));
+            (node.group(), Arc::new(GroupService::new(node, self.host.clone(), self.limits.clone(), report)));
         let replaced = lock(&self.served).insert(group, service);
         replaced.inspect(|service| service.close());
     }

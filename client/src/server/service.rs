@@ -11,11 +11,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use consensus_api::health::Findings;
 use consensus_api::{Error, GroupId, Membership, PeerConnection, Queryable, SessionOp};
 use credentials::{ByteStream, Reader, Socket, Writer};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use node::{Host, Node, SessionAnswer, Status};
+use node::{HealthCheckGuard, Host, Node, SessionAnswer, Status};
 use tokio::io::AsyncReadExt;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
@@ -85,12 +86,20 @@ pub(crate) struct GroupService<S: Queryable, D> {
     limits: Arc<Limits>,
     frame_bytes_max: usize,
     is_closed: watch::Sender<bool>,
+    _health_check: HealthCheckGuard,
 }
 
 impl<S: Queryable, D> GroupService<S, D> {
-    pub(crate) fn new(node: Node<S, D>, host: Option<Arc<dyn AnyHost>>, limits: Arc<Limits>) -> Self {
+    /// Creates the service. `report` adds the listener's address and certificates to the node's health checks.
+    pub(crate) fn new(
+        node: Node<S, D>,
+        host: Option<Arc<dyn AnyHost>>,
+        limits: Arc<Limits>,
+        report: impl Fn(&mut Findings) + Send + Sync + 'static,
+    ) -> Self {
         let frame_bytes_max = node.command_bytes_max().max(Membership::ADDRESS_BYTES_MAX) + OVERHEAD_BYTES;
-        Self { node, host, limits, frame_bytes_max, is_closed: watch::Sender::new(false) }
+        let is_closed = watch::Sender::new(false);
+        Self { _health_check: node.add_health_check(report), node, host, limits, frame_bytes_max, is_closed }
     }
 
     /// Returns the node's status with its peer connections. For a group the host owns the connections, and operators need them before a removal.

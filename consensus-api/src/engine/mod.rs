@@ -283,7 +283,7 @@ pub struct Capabilities {
 }
 
 /// A member's role in the protocol.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, serde::Serialize, serde::Deserialize)]
 pub enum Role {
     /// The member that decides the order of entries.
     Leader,

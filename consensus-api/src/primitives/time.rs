@@ -48,7 +48,9 @@ impl Hash for UnhashedTime {
 ///
 /// Each node takes the running maximum, so log time never decreases. Use log time for expiry and similar purposes. It proves nothing about
 /// the order of events outside the log.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, serde::Serialize, serde::Deserialize,
+)]
 pub struct LogTime(pub u64);
 
 impl LogTime {

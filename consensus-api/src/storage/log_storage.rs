@@ -5,6 +5,7 @@ use std::task::{Context, Poll};
 
 use async_trait::async_trait;
 
+use crate::health::Findings;
 use crate::{
     Batch, Entry, Identity, Index, LogSummary, NoSnapshots, SnapshotStorage, StorageError, StoreId, WriteSeq,
 };
@@ -116,6 +117,11 @@ pub trait LogStorage: Send + 'static {
     /// The default returns [`DiskSpace::Ample`], which suits an in-memory storage, and a storage that fails when its disk is full.
     fn room(&self) -> DiskSpace {
         DiskSpace::Ample
+    }
+
+    /// Adds the disk usage and the current faults, such as corruption, to a health check. Must not block. The default adds nothing.
+    fn check_health(&self, findings: &mut Findings) {
+        let _ = findings;
     }
 
     /// Returns a reader that is independent of the writer. Must be cheap. Called after [`attach`](Self::attach).

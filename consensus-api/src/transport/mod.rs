@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use thiserror::Error;
 
+use crate::health::Findings;
 use crate::{Identity, NodeId, StoreId};
 
 /// The version of the protocol between members: the transport's frames and handshake, the messages of the node and the engines, and the
@@ -261,6 +262,11 @@ pub trait Transport: Send + 'static {
     /// Returns the status of the connection to each peer, ordered by ID. The default returns an empty list.
     fn peers(&self) -> Vec<PeerConnection> {
         Vec::new()
+    }
+
+    /// Adds the transport's certificates and current faults to a health check. Must not block. The default adds nothing.
+    fn check_health(&self, findings: &mut Findings) {
+        let _ = findings;
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use quorate::admin::{AdminClient, Membership};
+use quorate::health::Contact;
 use quorate::runtime::Role;
 use quorate::transport::ConnectionState;
 use quorate::{Error, NodeId};
@@ -27,12 +28,9 @@ pub(crate) async fn execute(admin: &AdminClient, options: &Options) -> Result<()
                 format!("Node {id} is a learner.")
             } else {
                 let promoted = with_catch_up_progress(admin, *id, admin.promote(*id)).await;
-                promoted.map_err(|error| {
-                    let vote = if error.may_have_happened() { "may have" } else { "has" };
-                    Failure::after_change(format!(
-                        "node {id} is a learner, and {vote} no vote: {error}; once that is fixed, `{} promote {id}`", options.program()
-                    ))
-                })?;
+                if let Err(error) = promoted {
+                    return Err(Failure::after_change(not_promoted(admin, *id, &error, options).await));
+                }
                 format!("Node {id} is a member with a vote.")
             }
         }
@@ -44,10 +42,8 @@ pub(crate) async fn execute(admin: &AdminClient, options: &Options) -> Result<()
             let members = admin.members().await.map_err(|error| {
                 format!("nothing was changed, because the members cannot be read: {error}")
             })?;
-            confirm(
-                removal_warning(&members, *id, *force, &unreachable_nodes(admin).await).as_deref(),
-                options,
-            )?;
+            let warning = removal_warning(&members, *id, *force, &unfit_nodes(admin).await);
+            confirm(warning.as_deref(), options)?;
             let removed = if *force { admin.force_remove(*id).await } else { admin.remove(*id).await };
             removed.map_err(Failure::of_change)?;
             // The node's host may run other groups, so it must not be shut down.
@@ -61,7 +57,11 @@ pub(crate) async fn execute(admin: &AdminClient, options: &Options) -> Result<()
         }
         Command::Transfer { id } => {
             admin.transfer_leadership(*id).await.map_err(Failure::of_change)?;
-            match id {
+            let leader = match id {
+                Some(id) => Some(*id),
+                None => current_leader(admin).await,
+            };
+            match leader {
                 Some(id) => format!("Node {id} leads."),
                 None => "Another node leads.".to_owned(),
             }
@@ -76,8 +76,36 @@ pub(crate) async fn execute(admin: &AdminClient, options: &Options) -> Result<()
     print(&format!("{done}\n")).map_err(Failure::after_change)
 }
 
-/// Returns the nodes that the leader cannot reach.
-async fn unreachable_nodes(admin: &AdminClient) -> Vec<NodeId> {
+/// Explains that `add` has added a learner, but has not promoted the learner.
+async fn not_promoted(admin: &AdminClient, id: NodeId, error: &Error, options: &Options) -> String {
+    let vote = if error.may_have_happened() { "may have" } else { "has" };
+    let error = error.to_string();
+    let error = error.strip_suffix("; it did not happen").unwrap_or(&error);
+    let problems = admin.health().await.map(|health| health.problems).unwrap_or_default();
+    let causes: Vec<String> =
+        problems.iter().filter(|it| it.node == Some(id)).map(|it| format!("{it}\n")).collect();
+    let (causes, program) = (causes.concat(), options.program());
+    format!(
+        "node {id} is a learner, and {vote} no vote: {error}\n{causes}Once that is fixed, run `{program} promote {id}`. To undo the \
+         addition, run `{program} remove {id}`."
+    )
+}
+
+/// Returns the leader, after a read that only the current leader can serve.
+async fn current_leader(admin: &AdminClient) -> Option<NodeId> {
+    admin.members().await.ok()?;
+    let statuses = admin.statuses().await.into_iter().filter_map(|(_, status)| status.ok());
+    statuses.max_by_key(|status| (status.generation, status.leader.is_some()))?.leader
+}
+
+/// Returns the voters that could not take over. With an earlier release, returns the nodes that the leader cannot reach.
+async fn unfit_nodes(admin: &AdminClient) -> Vec<NodeId> {
+    if let Ok(health) = admin.health().await
+        && health.members.iter().all(|member| !matches!(member.contact, Contact::Connected { .. }))
+    {
+        let fit = health.fit_voters();
+        return health.members.iter().map(|member| member.node).filter(|node| !fit.contains(node)).collect();
+    }
     let statuses = admin.statuses().await;
     let leader = statuses.iter().filter_map(|(_, status)| status.as_ref().ok());
     let leader = leader.filter(|status| status.role == Role::Leader).max_by_key(|status| status.generation);
@@ -86,28 +114,26 @@ async fn unreachable_nodes(admin: &AdminClient) -> Vec<NodeId> {
 }
 
 /// Returns a warning to confirm if the removal is forced, or if afterwards another failure would make the cluster unavailable.
-fn removal_warning(
-    members: &Membership,
-    id: NodeId,
-    forced: bool,
-    unreachable_nodes: &[NodeId],
-) -> Option<String> {
+fn removal_warning(members: &Membership, id: NodeId, forced: bool, unfit_nodes: &[NodeId]) -> Option<String> {
     let remaining: Vec<&NodeId> = members.voters().iter().filter(|voter| **voter != id).collect();
     if !members.is_voter(id) || remaining.is_empty() {
         return None; // the cluster refuses to remove its last voter
     }
     let (count, reachable) =
-        (remaining.len(), remaining.iter().filter(|voter| !unreachable_nodes.contains(voter)).count());
+        (remaining.len(), remaining.iter().filter(|voter| !unfit_nodes.contains(voter)).count());
     if forced {
         return Some(format!(
             "Until a majority of the {count} remaining voters answers, the cluster will serve nothing."
         ));
     }
     let majority = count / 2 + 1;
+    let learners = if members.members().any(|member| !members.is_voter(member)) {
+        " That risk ends once a learner is promoted. A cluster with discovery promotes a standby by itself."
+    } else {
+        ""
+    };
     (reachable <= majority).then(|| {
-        format!(
-            "{reachable} of the {count} remaining voters answer: the next failure of one stops the cluster."
-        )
+        format!("{reachable} of the {count} remaining voters are healthy: the next failure of one stops the cluster.{learners}")
     })
 }
 

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::options::Options;
 use crate::print;
-use crate::status::endpoint_error;
+use crate::survey::endpoint_error;
 use crate::text::{number, printable, table};
 
 /// An endpoint, and the groups that it reported.

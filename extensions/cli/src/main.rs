@@ -9,8 +9,10 @@ mod groups;
 mod options;
 mod paced;
 mod status;
+mod survey;
 mod target;
 mod text;
+mod wait;
 
 use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
@@ -22,6 +24,7 @@ use serde_json::json;
 
 use failure::Failure;
 use options::{Command, Options};
+use survey::ClusterSurvey;
 
 /// Refresh interval of `watch`.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -29,6 +32,8 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 const CLEAR: &str = "\x1b[2J\x1b[H";
 /// clap's exit code for an invalid command line.
 const USAGE_EXIT_CODE: u8 = 2;
+/// The exit code of `status --check` for a cluster that serves, but has a problem.
+const PROBLEM_EXIT_CODE: i32 = 3;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
@@ -88,22 +93,24 @@ async fn run(options: &Options) -> Result<(), Failure> {
     };
     let admin = client(&endpoints);
     match &options.command {
-        Command::Status | Command::Watch => {
-            let nodes: Vec<_> = endpoints.iter().map(|endpoint| (*endpoint, client(&[*endpoint]))).collect();
-            if options.command == Command::Status {
-                return Ok(status::show(&status::query(&nodes).await, options)?);
+        Command::Status { check } => {
+            let is_healthy = status::show(&ClusterSurvey::run(&endpoints, client).await, options)?;
+            if *check && !is_healthy {
+                std::process::exit(PROBLEM_EXIT_CODE);
             }
-            loop {
-                let reports = status::query(&nodes).await;
-                if !options.json && io::stdout().is_terminal() {
-                    print(CLEAR)?;
-                }
-                if let Err(problem) = status::show(&reports, options) {
-                    Failure::from(problem).report(options.json);
-                }
-                tokio::time::sleep(WATCH_INTERVAL).await;
-            }
+            Ok(())
         }
+        Command::Watch => loop {
+            let survey = ClusterSurvey::run(&endpoints, client).await;
+            if !options.json && io::stdout().is_terminal() {
+                print(CLEAR)?;
+            }
+            if let Err(problem) = status::show(&survey, options) {
+                Failure::from(problem).report(options.json);
+            }
+            tokio::time::sleep(WATCH_INTERVAL).await;
+        },
+        Command::Wait(settings) => Ok(wait::run(&endpoints, client, settings, options).await?),
         Command::Bench(settings) => Ok(bench::run(&endpoints, client, settings, options).await?),
         Command::Groups => Ok(groups::show(&admin.groups().await, options)?),
         Command::Members => {

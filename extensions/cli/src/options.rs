@@ -13,8 +13,7 @@ use crate::credentials::Credentials;
 #[derive(Parser, Debug)]
 #[command(name = "quorate", version, max_term_width = 100)]
 pub(crate) struct Options {
-    /// The client ports of some nodes, separated by commas. Changes need only a single reachable node; list all nodes to see the status of
-    /// each
+    /// The client ports of some nodes, separated by commas. A single reachable node is enough
     #[arg(
         short,
         long = "endpoint",
@@ -73,8 +72,14 @@ impl Options {
 /// The subcommands.
 #[derive(Subcommand, Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Command {
-    /// Show the leader, each member's lag, and any problems with their remedies
-    Status,
+    /// Show the leader, the state of each member, and any problems with their remedies
+    Status {
+        /// Exit with 3 if the cluster has a problem, or if an endpoint does not respond
+        #[arg(long)]
+        check: bool,
+    },
+    /// Wait until a node can be stopped without interrupting the service, or until the cluster has no problems
+    Wait(crate::wait::Settings),
     /// Show the status again every second, until Ctrl-C
     Watch,
     /// List the groups of the hosts, with the leader of each
@@ -156,7 +161,7 @@ pub(crate) enum Command {
     },
 }
 
-fn node_id(text: &str) -> Result<NodeId, String> {
+pub(crate) fn node_id(text: &str) -> Result<NodeId, String> {
     match text.parse() {
         Ok(0) | Err(_) => Err("a node's ID is a number from 1 on".to_owned()),
         Ok(id) => Ok(NodeId(id)),

@@ -1,95 +1,36 @@
-//! The commands `status` and `watch`: combine the nodes' statuses into a report on the cluster.
+//! The commands `status` and `watch`: print the health of a cluster.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use futures::future::{join_all, join4};
-use quorate::admin::{AdminClient, Membership};
-use quorate::runtime::{ClusterId, PlacementStatus, Role};
-use quorate::{Error, Status};
-use status_page::{Connection, Member, Remedy, Report, StatusPageConfig, problems};
-use tokio::time::timeout;
+use quorate::Status;
+use quorate::admin::Membership;
+use quorate::health::{Contact, Health, MemberHealth, ProblemKind, approximate, byte_size};
+use quorate::machine::LogTime;
+use quorate::runtime::Role;
+use status_page::{Member, Problem, Remedy, Report, StatusPageConfig};
 
 use crate::options::Options;
 use crate::print;
+use crate::survey::{ClusterSurvey, NodeState};
 use crate::text::{number, printable, table};
 
 /// Maximum number of warnings shown.
 const WARNINGS_MAX: usize = 5;
 
-/// The result of querying an endpoint.
-pub(crate) struct NodeReport<'a> {
-    endpoint: &'a str,
-    status: Result<Status, Error>,
-    cluster_id: Option<ClusterId>,
-    placement: Option<PlacementStatus>,
-    /// The latency of a linearizable read on the node, or the reason why the read failed.
-    readiness: Result<Duration, String>,
-}
-
-/// Timeout of the linearizable read. A node that exceeds it counts as not ready.
-const READ_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Queries each node's status, cluster ID, leader placement and readiness.
-pub(crate) async fn query<'a>(nodes: &'a [(&'a str, AdminClient)]) -> Vec<NodeReport<'a>> {
-    let query = nodes.iter().map(async |(endpoint, node)| {
-        let start = Instant::now();
-        let read = async { (timeout(READ_TIMEOUT, node.members()).await, start.elapsed()) };
-        let (mut statuses, mut ids, mut placements, (read, latency)) =
-            join4(node.statuses(), node.cluster_ids(), node.leader_placements(), read).await;
-        let placement = placements.pop().and_then(|(_, placement)| placement.ok().flatten());
-        let cluster_id = ids.pop().and_then(|(_, id)| id.ok().flatten());
-        let missing = || Err(Error::Refused { reason: "the node returned no status".to_owned() });
-        let status = statuses.pop().map_or_else(missing, |(_, status)| status);
-        let cause = status.as_ref().ok().and_then(|status| {
-            let stopped = || Some(format!("the node has stopped: {}", status.stopped.as_ref()?));
-            status.why_no_leader().or_else(stopped)
-        });
-        let readiness = match read {
-            Ok(Ok(_)) => Ok(latency),
-            Ok(Err(error)) => Err(cause.unwrap_or_else(|| error.to_string())),
-            Err(_) => Err(cause.unwrap_or_else(|| format!("a read takes longer than {READ_TIMEOUT:?}"))),
-        };
-        NodeReport { endpoint, status, cluster_id, placement, readiness }
-    });
-    join_all(query).await
-}
-
-/// Prints the status of the cluster. Fails if no node is ready.
-pub(crate) fn show(reports: &[NodeReport<'_>], options: &Options) -> Result<(), String> {
+/// Prints the status of the cluster. Returns whether there are no problems and all endpoints responded. Fails if no node is ready.
+pub(crate) fn show(survey: &ClusterSurvey, options: &Options) -> Result<bool, String> {
     if options.json {
-        let config = StatusPageConfig::default().admin_command(Some(options.program()));
-        let node =
-            |NodeReport { endpoint, status, cluster_id, placement, readiness }: &NodeReport<'_>| match status
-            {
-                Ok(status) => {
-                    let report = Report::new(options.cluster.clone(), status, readiness.clone(), &config)
-                        .with_cluster_id(*cluster_id)
-                        .with_leader_placement(*placement);
-                    serde_json::json!({ "endpoint": endpoint, "status": report })
-                }
-                Err(error) => serde_json::json!({ "endpoint": endpoint, "error": error.to_string() }),
-            };
-        print(&format!(
-            "{}\n",
-            reports.iter().map(node).map(|node| options.json_in_group(node)).collect::<serde_json::Value>()
-        ))?;
+        print(&format!("{}\n", to_json(survey, options)))?;
     }
-    let errors = reports
-        .iter()
-        .filter_map(|node| Some(endpoint_error(node.endpoint, &node.status.as_ref().err()?.to_string())));
-    let errors: Vec<String> = errors.collect();
-    let mut responses: Vec<_> =
-        reports.iter().filter_map(|node| Some((node.status.as_ref().ok()?, &node.readiness))).collect();
-    responses.sort_by_key(|(status, readiness)| Reverse(authority_rank(status, readiness.is_ok())));
-    let Some((_, readiness)) = responses.first() else { return Err(errors.join("\n")) };
+    let errors = survey.errors();
+    let (Some(health), Some(observer), Some(readiness)) =
+        (&survey.health, survey.observer(), survey.readiness())
+    else {
+        return Err(errors.join("\n"));
+    };
+    let problems = Problem::all(health, readiness, Some(&options.program()));
     if !options.json {
-        let mut text = options.text_in_group(&describe(
-            &responses,
-            [placement(reports), cluster_ids(reports)],
-            &options.program(),
-        ));
+        let mut text = options.text_in_group(&describe(health, observer, &problems));
         if !errors.is_empty() {
             text.push('\n');
         }
@@ -97,86 +38,77 @@ pub(crate) fn show(reports: &[NodeReport<'_>], options: &Options) -> Result<(), 
         print(&text)?;
     }
     let subject = options.group.map_or_else(|| "the cluster".to_owned(), |group| format!("group {group}"));
-    readiness.as_ref().map(drop).map_err(|reason| format!("{subject} does not serve: {reason}"))
+    readiness.as_ref().map_err(|reason| format!("{subject} does not serve: {reason}"))?;
+    Ok(problems.is_empty() && errors.is_empty())
 }
 
-/// Formats the state of leader placement, from the most authoritative node that reports it.
-fn placement(reports: &[NodeReport<'_>]) -> Option<String> {
-    let ranked = reports.iter().filter_map(|node| {
-        Some((authority_rank(node.status.as_ref().ok()?, node.readiness.is_ok()), node.placement?))
-    });
-    ranked.max_by_key(|(rank, _)| *rank).map(|(_, placement)| format!("{placement}\n"))
-}
-
-/// Formats the cluster IDs that the nodes reported. If the IDs differ, each ID is followed by its endpoints.
-fn cluster_ids(reports: &[NodeReport<'_>]) -> Option<String> {
-    let mut endpoints: BTreeMap<ClusterId, Vec<&str>> = BTreeMap::new();
-    for node in reports {
-        node.cluster_id.into_iter().for_each(|id| endpoints.entry(id).or_default().push(node.endpoint));
-    }
-    let lines = endpoints.iter().map(|(id, at)| match endpoints.len() {
-        1 => format!("Cluster ID {id}"),
-        _ => format!(
-            "Cluster ID {id} at {}: the endpoints belong to different clusters",
-            printable(&at.join(", "))
-        ),
-    });
-    let lines: Vec<String> = lines.collect();
-    (!lines.is_empty()).then(|| lines.join("\n") + "\n")
-}
-
-/// Formats an endpoint's error, prefixed with the endpoint unless the error names it already.
-pub(crate) fn endpoint_error(endpoint: &str, error: &str) -> String {
-    let error = error.strip_suffix("; it did not happen").unwrap_or(error);
-    if error.contains(endpoint) { error.to_owned() } else { format!("{endpoint}: {error}") }
-}
-
-/// Returns a sort key for how authoritative a node's status is: by readiness, leadership, term and commit index.
-fn authority_rank(status: &Status, serves: bool) -> (bool, bool, u64, u64) {
-    (serves, status.role == Role::Leader, status.generation.round, status.commit.0)
-}
-
-/// Formats the cluster as the first node in `responses` sees it, the problems of all nodes, and `details`. Remedies start with `program`.
-fn describe(
-    responses: &[(&Status, &Result<Duration, String>)],
-    details: [Option<String>; 2],
-    program: &str,
-) -> String {
-    let Some((authoritative, _)) = responses.first() else { return String::new() };
-    let (mut all_problems, mut seen_texts) = (Vec::new(), BTreeSet::new());
-    for (status, readiness) in responses {
-        for mut problem in problems(status, readiness, Some(program)) {
-            if seen_texts.insert(problem.text.clone()) {
-                if status.node != authoritative.node {
-                    problem.text = format!("Node {} says: {}", status.node, problem.text);
-                }
-                all_problems.push(problem);
-            }
+/// Returns the report of each endpoint. Every report has the problems that all endpoints show together.
+fn to_json(survey: &ClusterSurvey, options: &Options) -> serde_json::Value {
+    let config = StatusPageConfig::default().admin_command(Some(options.program()));
+    let report = |node: &NodeState| {
+        let mut health = node.health.clone();
+        survey.health.iter().for_each(|merged| health.problems.clone_from(&merged.problems));
+        if health.cluster.is_empty() {
+            health.cluster.clone_from(&options.cluster);
         }
-    }
-    let count = match all_problems.len() {
+        Report::from_health(&health, &node.status, node.readiness.clone(), &config)
+            .with_leader_placement(node.placement)
+    };
+    let endpoints = survey.endpoints.iter().map(|(endpoint, state)| match state {
+        Ok(node) => serde_json::json!({ "endpoint": endpoint, "status": report(node) }),
+        Err(error) => serde_json::json!({ "endpoint": endpoint, "error": error.to_string() }),
+    });
+    endpoints.map(|endpoint| options.json_in_group(endpoint)).collect()
+}
+
+fn describe(health: &Health, observer: &NodeState, problems: &[Problem]) -> String {
+    let count = match problems.len() {
         0 => "No problems.".to_owned(),
         1 => "1 problem.".to_owned(),
         count => format!("{count} problems."),
     };
-    let mut parts = vec![format!("{} {count}\n", headline(authoritative)), progress_table(authoritative)];
-    parts.extend(all_problems.iter().map(|problem| {
+    let status = &observer.status;
+    let mut parts = vec![format!("{} {count}\n", headline(status)), member_table(health, status)];
+    parts.extend(problems.iter().map(|problem| {
         let remedy = |remedy: &Remedy| vec![format!("  {}:", remedy.when), printable(&remedy.command)];
-        let remedies: Vec<_> = problem.remedies.iter().map(remedy).collect();
-        format!("{}\n{}", printable(&problem.text), table(&remedies, 2))
+        let since = age(health, LogTime(problem.since_ms)).map(|age| vec!["  Since:".to_owned(), age]);
+        let rows: Vec<_> = since.into_iter().chain(problem.remedies.iter().map(remedy)).collect();
+        format!("{}\n{}", printable(&problem.text), table(&rows, 2))
     }));
-    parts.extend(details.into_iter().flatten());
-    parts.extend(warnings(authoritative));
+    parts.push(summary(health));
+    parts.extend(observer.placement.map(|placement| format!("{placement}\n")));
+    parts.extend(warnings(health));
     parts.join("\n")
 }
 
-/// Formats a node's newest warnings. They do not count as problems, because the node keeps them after their cause is gone.
-fn warnings(status: &Status) -> Option<String> {
-    let earlier = status.notes.len().saturating_sub(WARNINGS_MAX);
+/// Formats the time since `time`. Returns `None` for less than 1 second, and for an unknown time.
+fn age(health: &Health, time: LogTime) -> Option<String> {
+    let age = Duration::from_millis(health.checked_at.millis_since(time));
+    (time > LogTime::ZERO && age.as_secs() > 0)
+        .then(|| format!("{} ago", approximate(age.max(Duration::from_secs(2)))))
+}
+
+/// Formats the cluster's name, its ID and the failures that it tolerates.
+fn summary(health: &Health) -> String {
+    let name = (!health.cluster.is_empty()).then(|| format!("Cluster name {}", printable(&health.cluster)));
+    let id = health.cluster_id.map(|id| format!("Cluster ID {id}"));
+    let tolerated = format!(
+        "Failures tolerated: {}",
+        health.failures_tolerated().map_or_else(|| "-".to_owned(), |it| it.to_string())
+    );
+    name.into_iter().chain(id).chain([tolerated]).map(|line| line + "\n").collect()
+}
+
+/// Formats the observer's newest warnings. They do not count as problems, because a node keeps them after their cause is gone.
+fn warnings(health: &Health) -> Option<String> {
+    let earlier = health.warnings.len().saturating_sub(WARNINGS_MAX);
     let more = if earlier > 0 { format!(" ({earlier} more with --json)") } else { String::new() };
-    let mut text = format!("Warnings of node {}, the newest last{more}:\n", status.node);
-    status.notes[earlier..].iter().for_each(|warning| text.extend(["  ", &printable(warning), "\n"]));
-    (!status.notes.is_empty()).then_some(text)
+    let mut text = format!("Past warnings of node {}, the newest last{more}:\n", health.observer);
+    for (time, warning) in &health.warnings[earlier..] {
+        let age = age(health, *time).map_or_else(String::new, |age| format!(" ({age})"));
+        text.extend(["  ", &printable(warning), &age, "\n"]);
+    }
+    (!health.warnings.is_empty()).then_some(text)
 }
 
 fn headline(status: &Status) -> String {
@@ -190,21 +122,42 @@ fn headline(status: &Status) -> String {
     }
 }
 
-fn progress_table(status: &Status) -> String {
-    let heading = ["NODE", "ADDRESS", "ROLE", "LOG UP TO", "BEHIND"].map(str::to_owned).to_vec();
-    let row = |member: Member| {
-        let role = if member.connection == Connection::Closed { "out of reach" } else { member.role };
-        let behind = member.lag_entries.filter(|_| member.connection != Connection::Own);
-        vec![
-            member.node,
-            member.address.map_or("-".to_owned(), |address| printable(&address)),
-            role.to_owned(),
-            member.matched_index.map_or("-".to_owned(), number),
-            behind.map_or("-".to_owned(), number),
-        ]
+fn member_table(health: &Health, status: &Status) -> String {
+    let heading = ["NODE", "ADDRESS", "ROLE", "ZONE", "VERSION", "LOG UP TO", "BEHIND", "DATA", "FREE"];
+    let row = |checked: &MemberHealth| {
+        let member = Member::with_health(checked.node, status, health);
+        let has = |kind| health.problems.iter().any(|it| it.kind == kind && it.node == Some(checked.node));
+        let role = match checked.contact {
+            _ if has(ProblemKind::Stopped) => "stopped",
+            Contact::Silent if has(ProblemKind::MemberUnreachable) => "out of reach",
+            Contact::Silent => "no response",
+            _ => member.role,
+        };
+        let version = member.version.map(|version| match member.machine_version {
+            Some(machine @ 1..) => format!("{version}/{machine}"),
+            _ => version,
+        });
+        let cells = [
+            Some(member.node),
+            member.address,
+            Some(role.to_owned()),
+            member.zone,
+            version,
+            member.matched_index.map(number),
+            member.lag_entries.filter(|_| role != Role::Leader.as_str()).map(number),
+            member.data_bytes.map(byte_size),
+            member.free_bytes.map(byte_size),
+        ];
+        cells.map(|cell| cell.map_or_else(|| "-".to_owned(), |cell| printable(&cell))).to_vec()
     };
-    let rows: Vec<_> = [heading].into_iter().chain(Member::all(status).map(row)).collect();
-    table(&rows, 3)
+    let members = health.members.iter().filter(|member| status.membership.contains(member.node));
+    let mut rows: Vec<_> =
+        [heading.map(str::to_owned).to_vec()].into_iter().chain(members.map(row)).collect();
+    let has_zones = health.members.iter().any(|member| member.zone.is_some());
+    if !has_zones {
+        rows.iter_mut().for_each(|row| drop(row.remove(3)));
+    }
+    table(&rows, 4 + usize::from(has_zones))
 }
 
 /// Formats the members as a table.

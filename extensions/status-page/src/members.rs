@@ -1,7 +1,7 @@
 //! [`Member`]: the state of each cluster member, as seen by the reporting node.
 
 use consensus_api::{ConnectionState, NodeId, Role};
-use node::Status;
+use node::{Health, Status};
 use serde::Serialize;
 
 /// The state of a member, as seen by the reporting node. The fields are stable, and documented in the crate's README.
@@ -16,9 +16,9 @@ pub struct Member {
     pub role: &'static str,
     /// The state of the reporting node's connection to the member.
     pub connection: Connection,
-    /// The index up to which the member's log matches the leader's. `None` unless the reporting node is the leader or this member.
+    /// The index up to which the member's log is known to match the leader's.
     pub matched_index: Option<u64>,
-    /// The number of entries that the member lacks. `None` unless the reporting node is the leader.
+    /// The number of entries that the member lacks. `None` if neither the member nor the leader has reported it.
     pub lag_entries: Option<u64>,
     /// The bytes of entries that were sent to the member and are not yet acknowledged.
     pub unacknowledged_bytes: Option<usize>,
@@ -26,6 +26,20 @@ pub struct Member {
     pub needs_snapshot: bool,
     /// The URL of the member's status page, from [`StatusPageConfig::pages`](crate::StatusPageConfig::pages).
     pub page: Option<String>,
+    /// Whether the member has responded to the health check.
+    pub responds: bool,
+    /// The version of quorate that the member runs.
+    pub version: Option<String>,
+    /// The version of the member's state machine.
+    pub machine_version: Option<u32>,
+    /// The member's label `zone`.
+    pub zone: Option<String>,
+    /// The time since the member started, in seconds.
+    pub uptime_seconds: Option<u64>,
+    /// The size of the member's log and snapshots, in bytes.
+    pub data_bytes: Option<u64>,
+    /// The free space on the member's disk, in bytes.
+    pub free_bytes: Option<u64>,
 }
 
 /// The state of the reporting node's connection to a member.
@@ -51,7 +65,25 @@ impl Member {
         status.membership.members().map(|id| Self::new(id, status))
     }
 
-    pub(crate) fn new(id: NodeId, status: &Status) -> Self {
+    /// Returns the member `id`, as seen by the node that reported `status`, with the member's own report from `health`.
+    pub fn with_health(id: NodeId, status: &Status, health: &Health) -> Self {
+        let mut member = Self::new(id, status);
+        let Some(checked) = health.member(id) else { return member };
+        member.zone.clone_from(&checked.zone);
+        let Some(report) = checked.report() else { return member };
+        member.responds = true;
+        member.role = report.role.as_str();
+        member.matched_index = member.matched_index.or(Some(report.commit.0));
+        member.lag_entries = member.lag_entries.or(Some(checked.lag_entries));
+        member.version.clone_from(&report.version);
+        member.machine_version = report.version.as_ref().map(|_| report.machine_version);
+        member.uptime_seconds = report.version.as_ref().map(|_| report.uptime_seconds);
+        member.data_bytes = report.disk.map(|disk| disk.data_bytes);
+        member.free_bytes = report.disk.map(|disk| disk.free_bytes);
+        member
+    }
+
+    fn new(id: NodeId, status: &Status) -> Self {
         let connection = status.connections.iter().find(|connection| connection.peer == id);
         let progress = status.peers.iter().find(|progress| progress.peer == id);
         let is_own = id == status.node;
@@ -79,6 +111,13 @@ impl Member {
             unacknowledged_bytes: progress.map(|progress| progress.inflight_bytes),
             needs_snapshot: progress.is_some_and(|progress| progress.needs_snapshot),
             page: None,
+            version: None,
+            machine_version: None,
+            zone: None,
+            uptime_seconds: None,
+            data_bytes: None,
+            free_bytes: None,
+            responds: is_own,
         }
     }
 }

@@ -1,15 +1,15 @@
 //! Renders `/metrics`: the node's status as gauges, and the output of the service's own exporter.
 
-use std::fmt::Write;
+use std::fmt::{Display, Write};
 
 use consensus_api::{ConnectionState, Role};
-use node::Status;
+use node::{Health, Status};
 
 use crate::config::{MetricsText, StatusPageConfig};
 
 /// Returns the exporter's output, followed by the status gauges that `docs/monitoring.md` lists. Omits a gauge that the exporter already
 /// has, because a metric name may occur only once.
-pub(crate) fn render(cluster: &str, status: &Status, config: &StatusPageConfig) -> String {
+pub(crate) fn render(cluster: &str, status: &Status, health: &Health, config: &StatusPageConfig) -> String {
     let mut text = config.metrics.as_ref().map(MetricsText::render).unwrap_or_default();
     if !text.is_empty() && !text.ends_with('\n') {
         text.push('\n');
@@ -45,11 +45,23 @@ pub(crate) fn render(cluster: &str, status: &Status, config: &StatusPageConfig) 
         "The peer holds the leader's log up to here.",
         matched,
     );
+    for gauge in health.gauges() {
+        let samples = gauge.samples.into_iter().map(|(further, value)| {
+            let add = |all, (name, value)| format!("{all},{name}=\"{value}\"");
+            (further.into_iter().fold(labels.clone(), add), value)
+        });
+        append_gauge(&mut text, gauge.name, gauge.help, samples);
+    }
     text
 }
 
 /// Appends a gauge with its samples, unless `text` already has a gauge of that name.
-fn append_gauge(text: &mut String, name: &str, help: &str, samples: impl IntoIterator<Item = (String, u64)>) {
+fn append_gauge(
+    text: &mut String,
+    name: &str,
+    help: &str,
+    samples: impl IntoIterator<Item = (String, impl Display)>,
+) {
     let kind = format!("# TYPE {name} gauge\n");
     if text.contains(&kind) {
         return;

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use consensus_api::{ClusterId, ConnectionState, NodeId, PeerConnection, Role};
-use node::{PlacementStatus, Status};
+use consensus_api::{ClusterId, Role};
+use node::{Health, PlacementStatus, Status};
 use serde::Serialize;
 
 use crate::config::StatusPageConfig;
 use crate::members::Member;
-use crate::problems::{Problem, problems};
+use crate::problems::{Problem, health_in};
 
 /// The content of `/status.json`, for programs that serialize it elsewhere.
 #[derive(Clone, PartialEq, Serialize, Debug)]
@@ -33,6 +33,8 @@ pub struct Report {
     members: Vec<Member>,
     problems: Vec<Problem>,
     warnings: Vec<String>,
+    warning_times_ms: Vec<Option<u64>>,
+    checked_at_ms: u64,
     refresh_seconds: f64,
 }
 
@@ -46,25 +48,37 @@ enum State {
 }
 
 impl Report {
-    /// Creates the report for a node's `status`. `readiness` is the latency of a linearizable read on the node, or the reason why it failed.
+    /// Creates the report from a node's `status` alone. Prefer [`from_health`](Self::from_health), which knows all problems.
     pub fn new(
         cluster: String,
         status: &Status,
         readiness: Result<Duration, String>,
         config: &StatusPageConfig,
     ) -> Self {
-        let problems = problems(status, &readiness, config.admin_command.as_deref());
+        Self { cluster, ..Self::from_health(&health_in(status), status, readiness, config) }
+    }
+
+    /// Creates the report from a node's health check and its status. `readiness` is the latency of a linearizable read on the node, or the
+    /// reason why the node is not ready.
+    pub fn from_health(
+        health: &Health,
+        status: &Status,
+        readiness: Result<Duration, String>,
+        config: &StatusPageConfig,
+    ) -> Self {
+        let problems = Problem::all(health, &readiness, config.admin_command.as_deref());
         let state = match &readiness {
             _ if status.stopped.is_some() => State::Stopped,
             Err(_) => State::Unavailable,
             Ok(_) if problems.is_empty() => State::Healthy,
             Ok(_) => State::Degraded,
         };
-        let member = |id| Member { page: config.pages.get(&id).cloned(), ..Member::new(id, status) };
+        let member =
+            |id| Member { page: config.pages.get(&id).cloned(), ..Member::with_health(id, status, health) };
         Self {
             state,
-            cluster,
-            cluster_id: None,
+            cluster: health.cluster.clone(),
+            cluster_id: health.cluster_id.map(|id| id.to_string()),
             node: status.node.to_string(),
             engine: status.engine.0,
             role: status.role.as_str(),
@@ -77,10 +91,12 @@ impl Report {
             commit_index: status.commit.0,
             applied_index: status.applied.0,
             snapshot_index: status.snapshot.0,
-            failures_tolerated: failures_tolerated(status),
+            failures_tolerated: health.failures_tolerated(),
             members: status.membership.members().map(member).collect(),
             problems,
-            warnings: status.notes.clone(),
+            warnings: health.warnings.iter().map(|(_, text)| text.clone()).collect(),
+            warning_times_ms: health.warnings.iter().map(|(at, _)| Some(at.0).filter(|at| *at > 0)).collect(),
+            checked_at_ms: health.checked_at.0,
             refresh_seconds: config.refresh_every.as_secs_f64(),
         }
     }
@@ -96,23 +112,4 @@ impl Report {
     pub fn with_leader_placement(self, placement: Option<PlacementStatus>) -> Self {
         Self { leader_placement: placement.map(|placement| placement.to_string()), ..self }
     }
-}
-
-/// Returns how many more voters may fail without losing the majority, judging by this node's connections. Returns `None` if the transport
-/// reports no connections, or if the majority is already lost.
-fn failures_tolerated(status: &Status) -> Option<usize> {
-    let is_open = |id: &&NodeId| {
-        let open = |connection: &PeerConnection| {
-            connection.peer == **id && connection.reach == ConnectionState::Open
-        };
-        **id == status.node || status.connections.iter().any(open)
-    };
-    let members = &status.membership;
-    let has_connection_states =
-        status.stopped.is_none() && (!status.connections.is_empty() || members.voters().len() == 1);
-    // In a joint configuration, the old and the new voters each need a majority.
-    let groups = [members.voters(), members.outgoing()].into_iter().filter(|group| !group.is_empty());
-    let surplus_voters =
-        groups.map(|group| group.iter().filter(is_open).count().checked_sub(group.len() / 2 + 1));
-    if has_connection_states { surplus_voters.min().flatten() } else { None }
 }

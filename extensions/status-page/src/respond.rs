@@ -8,6 +8,7 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::header::{self, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode, Version};
+use node::Health;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
@@ -30,8 +31,8 @@ const NO_PASSWORD: &str =
     "This page needs its password: with any user name, or as `Authorization: Bearer PASSWORD`.\n";
 const NOT_FOUND: &str = "Not found. There are / /health /ready /metrics /status.json\n";
 
-/// Time for which a readiness result is cached, so that many clients cause no more reads than 1 client.
-const READINESS_TTL: Duration = Duration::from_millis(250);
+/// Time for which a readiness result and a health check are cached, so that many clients cause no more work than 1 client.
+const CACHE_TTL: Duration = Duration::from_millis(250);
 
 /// The latency of a linearizable read, or the reason why the node cannot serve the read.
 pub(crate) type Readiness = Result<Duration, String>;
@@ -42,11 +43,18 @@ pub(crate) struct Responder {
     config: StatusPageConfig,
     authenticator: Authenticator,
     cached_readiness: Mutex<Option<(Instant, Readiness)>>,
+    cached_health: Mutex<Option<(Instant, Health)>>,
 }
 
 impl Responder {
     pub(crate) fn new(source: Arc<dyn StatusSource>, config: StatusPageConfig) -> Self {
-        Self { source, config, authenticator: Authenticator::default(), cached_readiness: Mutex::new(None) }
+        Self {
+            source,
+            config,
+            authenticator: Authenticator::default(),
+            cached_readiness: Mutex::new(None),
+            cached_health: Mutex::new(None),
+        }
     }
 
     pub(crate) const fn config(&self) -> &StatusPageConfig {
@@ -92,21 +100,34 @@ impl Responder {
                 Err(reason) => unavailable(&reason),
             },
             "/metrics" => {
-                let text = metrics::render(&self.source.cluster(), &self.source.status(), &self.config);
+                let health = self.health().await;
+                let text =
+                    metrics::render(&self.source.cluster(), &self.source.status(), &health, &self.config);
                 new_response(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", text)
             }
             "/status.json" => {
-                let readiness = self.readiness().await;
-                let report =
-                    Report::new(self.source.cluster(), &self.source.status(), readiness, &self.config)
-                        .with_cluster_id(self.source.cluster_id())
-                        .with_leader_placement(self.source.leader_placement());
+                let (health, readiness) = tokio::join!(self.health(), self.readiness());
+                let report = Report::from_health(&health, &self.source.status(), readiness, &self.config)
+                    .with_leader_placement(self.source.leader_placement());
                 match serde_json::to_vec(&report) {
                     Ok(json) => new_response(StatusCode::OK, "application/json", json),
                     Err(error) => new_response(StatusCode::INTERNAL_SERVER_ERROR, TEXT, format!("{error}\n")),
                 }
             }
             _ => new_response(StatusCode::NOT_FOUND, TEXT, NOT_FOUND),
+        }
+    }
+
+    async fn health(&self) -> Health {
+        // Held during the check, so that concurrent requests share it.
+        let mut cached_health = self.cached_health.lock().await;
+        match &*cached_health {
+            Some((at, health)) if at.elapsed() < CACHE_TTL => health.clone(),
+            _ => {
+                let health = self.source.health().await;
+                *cached_health = Some((Instant::now(), health.clone()));
+                health
+            }
         }
     }
 
@@ -122,14 +143,14 @@ impl Responder {
             return Err(reason);
         }
         if let Some((at, readiness)) = &*cached_readiness
-            && at.elapsed() < READINESS_TTL
+            && at.elapsed() < CACHE_TTL
         {
             return readiness.clone();
         }
         let (begun, ready_max) = (Instant::now(), self.config.ready_max);
         let readiness = match timeout(ready_max, self.source.read()).await {
             Ok(Ok(())) => Ok(begun.elapsed()),
-            Ok(Err(error)) => Err(error.to_string()),
+            Ok(Err(reason)) => Err(reason),
             Err(_) => Err(format!("a linearizable read took longer than {ready_max:?}")),
         };
         *cached_readiness = Some((Instant::now(), readiness.clone()));

@@ -3,10 +3,13 @@
 use std::future::Future;
 use std::pin::Pin;
 
-use consensus_api::{ClusterId, Error, StateMachine};
-use node::{Node, PlacementStatus, Status};
+use consensus_api::StateMachine;
+use consensus_api::health::ProblemKind;
+use node::{Health, Node, PlacementStatus, Status};
 
-pub(crate) type ReadFuture = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
+pub(crate) type ReadFuture<'a> = Pin<Box<dyn Future<Output = Result<(), String>> + Send + 'a>>;
+
+pub(crate) type HealthFuture<'a> = Pin<Box<dyn Future<Output = Health> + Send + 'a>>;
 
 pub(crate) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -14,9 +17,7 @@ pub(crate) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 pub(crate) trait StatusSource: Send + Sync + 'static {
     fn cluster(&self) -> String;
 
-    fn cluster_id(&self) -> Option<ClusterId> {
-        None
-    }
+    fn health(&self) -> HealthFuture<'_>;
 
     fn leader_placement(&self) -> Option<PlacementStatus> {
         None
@@ -24,8 +25,9 @@ pub(crate) trait StatusSource: Send + Sync + 'static {
 
     fn status(&self) -> Status;
 
-    /// Performs an empty linearizable read, which needs the leader, a majority, and this node's state machine.
-    fn read(&self) -> ReadFuture;
+    /// Performs an empty linearizable read, which needs the leader, a majority, and this node's state machine. Also fails while the
+    /// node's disk is full, because the node then refuses writes.
+    fn read(&self) -> ReadFuture<'_>;
 
     /// Wraps `task` so that its panic stops the node. Otherwise probes would report the node as dead while it still votes.
     fn supervise(&self, task: Task) -> Task;
@@ -36,8 +38,8 @@ impl<S: StateMachine, D: 'static> StatusSource for Node<S, D> {
         Self::cluster(self).to_string()
     }
 
-    fn cluster_id(&self) -> Option<ClusterId> {
-        Self::cluster_id(self)
+    fn health(&self) -> HealthFuture<'_> {
+        Box::pin(Self::health(self))
     }
 
     fn leader_placement(&self) -> Option<PlacementStatus> {
@@ -48,8 +50,14 @@ impl<S: StateMachine, D: 'static> StatusSource for Node<S, D> {
         Self::status(self)
     }
 
-    fn read(&self) -> ReadFuture {
-        Box::pin(Self::read(self, |_| ()))
+    fn read(&self) -> ReadFuture<'_> {
+        Box::pin(async {
+            let report = self.health_report().await.map_err(|error| error.to_string())?;
+            match report.problem(ProblemKind::DiskFull) {
+                Some(problem) => Err(problem.to_string()),
+                None => Self::read(self, |_| ()).await.map_err(|error| error.to_string()),
+            }
+        })
     }
 
     fn supervise(&self, task: Task) -> Task {

@@ -9,13 +9,14 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
 use consensus_api::{
-    ConnectionState, EngineName, Error, Generation, Index, Membership, NodeId, PeerConnection, PeerProgress,
+    ConnectionState, EngineName, Generation, Index, Membership, NodeId, PeerConnection, PeerProgress,
     PeerRefusal, PeerRefusalKind, Role,
 };
 use node::Status;
 use tokio::runtime::Runtime;
 
-use crate::source::{ReadFuture, StatusSource};
+use crate::problems::health_in;
+use crate::source::{HealthFuture, ReadFuture, StatusSource};
 use crate::{StatusPage, StatusPageConfig};
 
 /// A fake node that reports the status that a test sets.
@@ -39,8 +40,14 @@ impl StatusSource for FakeNode {
         self.status.lock().unwrap().clone()
     }
 
-    fn read(&self) -> ReadFuture {
-        if self.completes_reads { Box::pin(ready(Ok::<_, Error>(()))) } else { Box::pin(pending()) }
+    fn health(&self) -> HealthFuture<'_> {
+        let mut health = health_in(&self.status());
+        health.cluster = self.cluster();
+        Box::pin(ready(health))
+    }
+
+    fn read(&self) -> ReadFuture<'_> {
+        if self.completes_reads { Box::pin(ready(Ok(()))) } else { Box::pin(pending()) }
     }
 }
 
@@ -61,7 +68,7 @@ fn connection(peer: u64, reach: ConnectionState, refusal: Option<&str>) -> PeerC
     let refusal =
         refusal.map(|reason| PeerRefusal { kind: PeerRefusalKind::OutOfReach, reason: reason.into() });
     let address = format!("10.0.0.{peer}:7000").into();
-    PeerConnection { peer: NodeId(peer), address, reach, calls: true, refusal }
+    PeerConnection { peer: NodeId(peer), address, reach, calls: reach == ConnectionState::Open, refusal }
 }
 
 fn progress(peer: u64, matched: u64) -> PeerProgress {

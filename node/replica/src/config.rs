@@ -156,6 +156,21 @@ options! {
         /// Whether leadership also moves to where writes are quickest. Use the same value on all members. An engine without a leader ignores
         /// this option.
         leader_placement: LeaderPlacement = [LeaderPlacement::Rank] in [any],
+        /// Interval between the health checks that a node runs by itself. They give each problem its start time, and they update the log
+        /// and the metrics. 0 disables them. A group of a host, other than group 0, checks its health only on request.
+        health_interval: Duration = [2 s] in [0 ms ..= 1_000_000 days],
+        /// Time within which a member must respond to a health check, and must reach the commit index from the start of the check. A member
+        /// that takes longer is unresponsive or lags. Choose a value well above 2 round trips.
+        health_timeout: Duration = [1 s] in [1 ms ..= 1 min],
+        /// Latency of a sync above which the disk is reported as slow.
+        sync_latency_max: Duration = [500 ms] in [1 ms ..],
+        /// Free bytes, in addition to the size of the data, below which the disk is reported as nearly full. A disk with more than 20 % of
+        /// free space is never reported.
+        disk_free_bytes_min: u64 = [2 GiB] in [0 ..],
+        /// Remaining validity below which a certificate is reported. A certificate is reported only in the last quarter of its lifetime.
+        certificate_validity_min: Duration = [30 days] in [0 ms ..],
+        /// Time for which the members may run different versions before that is reported. Choose more than a rolling upgrade takes.
+        version_skew_max: Duration = [1 h] in [0 ms ..= 1_000_000 days],
         /// Seed for the random election timeouts. By default the seed is random.
         seed: Option<u64> = [None] in [0 ..],
     }
@@ -187,6 +202,11 @@ impl NodeConfig {
     #[must_use]
     pub fn zone(self, zone: impl Into<String>) -> Self {
         self.label(ZONE_LABEL, zone)
+    }
+
+    /// Returns this member's label `zone`.
+    pub(crate) fn own_zone(&self) -> Option<&str> {
+        self.labels.get(ZONE_LABEL).map(String::as_str)
     }
 
     /// Returns whether any option of leader placement is set.

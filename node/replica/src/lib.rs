@@ -26,6 +26,7 @@ mod config;
 mod control_entry;
 #[cfg(test)]
 mod fixtures;
+mod health;
 mod message;
 mod origin;
 mod panics;
@@ -40,6 +41,7 @@ mod status;
 pub use applier::{Applier, PointInTime};
 pub use cluster_version::{ClusterVersion, Upgrade};
 pub use config::{ApplyOn, LeaderPlacement, NodeConfig, SnapshotSource};
+pub use health::{Contact, Health, HealthGauge, Link, MemberHealth, MemberReport, Problem};
 pub use message::admin_request::AdminRequest;
 pub use message::description::describe;
 pub use placement_status::{LeaderMove, MoveReason, PlacementReason, PlacementStatus};
@@ -65,6 +67,7 @@ pub use {
     applier::skipped::Skipped,
     config::FRAME_OVERHEAD_BYTES,
     control_entry::{Announcement, NOOP_SESSION, PendingTimer, TIMER_SESSION},
+    health::text::{approximate, byte_size, sentence},
     message::admin_request::without_stores,
     origin::SharedOrigin,
     origin::hard_state::{StoredOrigin, outline_of_engine},

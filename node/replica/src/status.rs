@@ -164,6 +164,9 @@ impl Status {
                 "a majority of the voters must run and reach each other; start {}",
                 unreachable.join(", ")
             ),
+            (true, true) if !self.connections.is_empty() && self.connections.iter().all(|peer| !peer.calls) => format!(
+                "node {node} reaches the other members, but none of them can connect to it; check its firewall and its address"
+            ),
             (true, true) => "the voters are about to elect a leader".to_owned(),
         })
     }

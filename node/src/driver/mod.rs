@@ -8,6 +8,7 @@ mod addresses;
 mod batcher;
 mod deadlines;
 mod execute;
+mod health;
 mod hosted;
 pub(crate) mod inputs;
 pub(crate) mod reads;
@@ -34,6 +35,7 @@ use tokio::task::yield_now;
 
 use crate::driver::batcher::Batcher;
 use crate::driver::deadlines::Deadlines;
+use crate::driver::health::{HealthMonitor, next_periodic_check};
 use crate::driver::inputs::{Inputs, RequestReceiver};
 use crate::driver::reads::DiskReads;
 use crate::driver::snapshot_io::{ChunkReport, SnapshotIoHandle};
@@ -62,6 +64,7 @@ pub(crate) struct Driver<S: StateMachine, E: Engine, L: LogStorage, T> {
     pub(crate) snapshot_io: Option<Box<SnapshotIoHandle>>,
     pub(crate) publisher: StatusPublisher,
     pub(crate) metrics: Metrics,
+    health: HealthMonitor,
     /// The response channels of pending admin requests, by ticket.
     pub(crate) admin_requests: BTreeMap<u64, oneshot::Sender<Result<(), Error>>>,
     /// The response channels of pending snapshot requests, by ticket.
@@ -123,7 +126,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         feedback: UnboundedReceiver<Feedback>,
     ) -> Self {
         let DriverParts {
-            replica,
+            mut replica,
             log,
             transport,
             clock,
@@ -135,7 +138,10 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             hosted,
         } = parts;
         let batcher = Batcher::new(replica.config().batch_delay_max);
+        let now = clock.now();
+        replica.enable_health_checks(now);
         Self {
+            health: HealthMonitor::new(next_periodic_check(&replica, now)),
             replica,
             log,
             transport,
@@ -174,6 +180,9 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             // Read the clocks after collecting events. If the process was paused, an earlier time could make an expired lease look valid.
             let (mut now, wall) = self.read_clocks();
             self.step(now, wall);
+            if now >= self.health_deadline() {
+                self.check_health(now, wall);
+            }
             has_work = self.execute(&mut now, wall);
             if self.publish(&mut now).is_break() {
                 return Poll::Ready(Exit::Stopped);
@@ -248,7 +257,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     /// Sets the timer to the earliest deadline. Returns whether the timer has expired.
     fn set_timer(&mut self) -> bool {
         let host_deadline = self.hosted.as_ref().map_or(Time::MAX, HostedGroup::deadline);
-        let deadline = self.replica.deadline().min(self.deadlines.deadline());
+        let deadline = self.replica.deadline().min(self.deadlines.deadline()).min(self.health_deadline());
         self.timer.poll(deadline.min(self.publisher.due()).min(host_deadline))
     }
 

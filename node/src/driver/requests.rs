@@ -75,6 +75,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
                     // The caller may have stopped waiting.
                     Err(error) => drop(response.send(Err(error))),
                 },
+                Request::Health(request) => self.take_health_request(now, request),
                 Request::Warn(warning) => self.replica.note(warning),
                 Request::Fail(cause) => self.replica.stop(cause),
                 Request::SuggestAddress(node, address) => {

@@ -1,9 +1,12 @@
 //! [`Request`]: the messages from a node's handles to its driver.
 
+use std::sync::Weak;
+
 use bytes::Bytes;
+use consensus_api::health::Findings;
 use consensus_api::{Entry, Error, Index, Membership, NodeId, SessionOp, StateMachine, StorageError};
 use futures::future::BoxFuture;
-use replica::{AdminRequest, ReadLevel, SessionAnswer};
+use replica::{AdminRequest, Health, MemberReport, ReadLevel, SessionAnswer};
 use tokio::sync::oneshot;
 
 use crate::handle::ticket::{ReadFn, SessionWaiter, Waiter, WriteResult};
@@ -19,11 +22,22 @@ pub(crate) enum Request<S: StateMachine> {
     OnApplier(ReadFn<S>),
     ReadLog { first: Index, response: oneshot::Sender<LogRead> },
     Members(oneshot::Sender<Membership>),
+    Health(HealthRequest),
     Warn(String),
     Fail(String),
     SuggestAddress(NodeId, String),
     Snapshot(oneshot::Sender<Result<Index, Error>>),
     Stop(oneshot::Sender<()>),
+}
+
+/// A function that adds a service's findings to a health check.
+pub(crate) type HealthCheckFn = dyn Fn(&mut Findings) + Send + Sync;
+
+/// A request that concerns health checks.
+pub(crate) enum HealthRequest {
+    Cluster(oneshot::Sender<Health>),
+    Own(oneshot::Sender<MemberReport>),
+    AddCheck(Weak<HealthCheckFn>),
 }
 
 /// A read of applied entries, or the compacted index if the first entry is compacted. `None` if the first entry cannot be read yet.
@@ -94,6 +108,7 @@ impl<S: StateMachine> Request<S> {
             // The caller sees that its channel is closed.
             Self::ReadLog { .. }
             | Self::Members(_)
+            | Self::Health(_)
             | Self::Warn(_)
             | Self::Fail(_)
             | Self::SuggestAddress(..)

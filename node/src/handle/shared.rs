@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use consensus_api::database::LastError;
 use consensus_api::{
-    Clock, ClusterName, EngineName, Error, GroupId, Identity, NodeId, SnapshotStorage, StateMachine, Time,
-    Timing,
+    Clock, ClusterName, EngineName, Error, GroupId, Identity, LogTime, NodeId, SnapshotStorage, StateMachine,
+    Time, Timing,
 };
 use replica::{NodeConfig, RUNTIME_GONE, SharedOrigin, Status};
 use tokio::sync::mpsc::UnboundedSender;
@@ -92,6 +92,10 @@ impl<S: StateMachine> NodeShared<S> {
 
     pub(crate) fn now(&self) -> Time {
         self.clock.now()
+    }
+
+    pub(crate) fn wall(&self) -> LogTime {
+        self.clock.wall()
     }
 
     /// Waits for `duration` on the node's clock.

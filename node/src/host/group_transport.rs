@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 
+use consensus_api::health::Findings;
 use consensus_api::{
     Frame, GroupId, Identity, Lane, NodeId, PeerConnection, SendError, StoreId, Transport, TransportError,
     TransportEvent,
@@ -145,5 +146,9 @@ impl Transport for GroupTransport {
 
     fn peers(&self) -> Vec<PeerConnection> {
         self.if_group_zero(|transport| transport.peers())
+    }
+
+    fn check_health(&self, findings: &mut Findings) {
+        self.shared.with_transport(|transport| transport.check_health(findings));
     }
 }

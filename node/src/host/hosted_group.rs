@@ -50,6 +50,11 @@ pub(crate) struct HostedGroup {
 }
 
 impl HostedGroup {
+    /// Returns the host's connections, which all its groups share.
+    pub(crate) fn host_connections(&self) -> Vec<consensus_api::PeerConnection> {
+        self.registration.transport.shared.with_transport(|transport| transport.peers()).unwrap_or_default()
+    }
+
     pub(crate) fn new<E: Engine, P, R>(
         registration: GroupRegistration,
         replica: &mut Replica<E, P, R>,

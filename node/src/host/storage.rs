@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use async_trait::async_trait;
+use consensus_api::health::Findings;
 use consensus_api::{
     Batch, DiskSpace, EngineName, Entry, GroupId, GroupStorage, Identity, Index, LogReader, LogRemoval,
     LogStorage, Recovered, RecoveredGroups, SnapshotStorage, StorageError, WriteSeq,
@@ -62,6 +63,10 @@ macro_rules! delegate {
 
         fn room(&self) -> DiskSpace {
             self.$field.room()
+        }
+
+        fn check_health(&self, findings: &mut Findings) {
+            self.$field.check_health(findings);
         }
 
         fn snapshots(&self) -> Box<dyn SnapshotStorage> {

@@ -1,6 +1,7 @@
 //! [`Metrics`] without the feature `metrics`.
 
 use consensus_api::{Error, GroupId, Identity, Lane, Time, WriteSeq};
+use replica::Health;
 
 use crate::metrics::Gauges;
 
@@ -36,6 +37,8 @@ impl Metrics {
     pub(crate) const fn snapshot_taken(&self) {}
 
     pub(crate) const fn snapshot_received(&self) {}
+
+    pub(crate) const fn set_health(&self, _: &Health) {}
 
     pub(crate) const fn set_gauges(&mut self, _: &Gauges) {}
 }

@@ -11,6 +11,7 @@ use metrics::{
     Counter, Gauge, Histogram, Label, Unit, counter, describe_counter, describe_gauge, describe_histogram,
     gauge, histogram,
 };
+use replica::Health;
 
 use crate::metrics::Gauges;
 
@@ -237,6 +238,19 @@ impl Metrics {
     /// Counts a durable snapshot from a peer.
     pub(crate) fn snapshot_received(&self) {
         self.snapshots_received.increment(1);
+    }
+
+    /// Sets the gauges of the health model.
+    #[allow(clippy::cast_precision_loss, reason = "gauges are floats")]
+    pub(crate) fn set_health(&self, health: &Health) {
+        for family in health.gauges() {
+            describe_gauge!(family.name, family.help);
+            for (labels, value) in family.samples {
+                let labels = labels.into_iter().map(|(name, value)| Label::new(name, value));
+                gauge!(family.name, self.labels.iter().cloned().chain(labels).collect::<Vec<_>>())
+                    .set(value as f64);
+            }
+        }
     }
 
     /// Sets the gauges, and counts elections and leader changes.

@@ -60,8 +60,14 @@ pub(crate) enum PeerMessage<M> {
     Readmit { lost: StoreId },
     /// The sender's version. `asks` requests the receiver's version. `schema` is the digest of the sender's command schema, or 0 if that is
     /// unknown. Release 0.1.0 reads this message as a verdict for another store, and drops it. `supports_placement` says whether the
-    /// sender can decode a [`Placement`](Self::Placement).
-    Version { version: ClusterVersion, asks: bool, schema: u32, supports_placement: bool },
+    /// sender can decode a [`Placement`](Self::Placement), and `supports_health` whether it responds to a [`HealthQuery`](Self::HealthQuery).
+    Version {
+        version: ClusterVersion,
+        asks: bool,
+        schema: u32,
+        supports_placement: bool,
+        supports_health: bool,
+    },
     /// The checksum of the sender's initial state. Release 0.1.0 reads this message as a verdict for another store, and drops it.
     StateChecksum(StateChecksum),
     /// Durable states of the store `of`, in the body. For the sender's own store, they are its history. For another store, the body is the
@@ -77,6 +83,10 @@ pub(crate) enum PeerMessage<M> {
     Applied(Index),
     /// A message of leader placement.
     Placement(PlacementMessage),
+    /// Requests the receiver's report for the health check `survey`.
+    HealthQuery { survey: u64 },
+    /// The response to a `HealthQuery`. The attachment is a [`MemberReport`](crate::MemberReport).
+    HealthReport { survey: u64 },
 }
 
 /// A peer message that does not come from the engine.
@@ -142,6 +152,8 @@ impl<M: Message> PeerMessage<M> {
             | Self::MembersWanted
             | Self::Applied(_)
             | Self::Placement(_)
+            | Self::HealthQuery { .. }
+            | Self::HealthReport { .. }
             | Self::Members(_)
             | Self::PayloadSchema(_)
             | Self::StateChecksum(_)
@@ -183,6 +195,8 @@ impl<M: Message> PeerMessage<M> {
             // 19 is a bundle between hosts.
             Self::Applied(_) => 20,
             Self::Placement(message) => message.kind(),
+            Self::HealthQuery { .. } => 23,
+            Self::HealthReport { .. } => 24,
         }
     }
 
@@ -251,6 +265,7 @@ impl<M: Message> PeerMessage<M> {
             Self::Members(members) => out.put_slice(&members.encode()),
             Self::PayloadSchema(schema) => out.put_slice(&schema.encode()),
             Self::Applied(index) => out.put_u64_le(index.0),
+            Self::HealthQuery { survey } | Self::HealthReport { survey } => out.put_u64_le(*survey),
             Self::Clocks(message) => message.encode(out),
             Self::Placement(message) => message.encode(out),
             Self::Readmit { lost } => out.put_u128_le(lost.0),
@@ -261,8 +276,8 @@ impl<M: Message> PeerMessage<M> {
             Self::Hello => version::put_hello(out),
             Self::StateChecksum(state) => version::put_state(out, *state),
             Self::DurableStates { of } => version::put_store(out, *of),
-            Self::Version { version, asks, schema, supports_placement } => {
-                version::put(out, *version, *asks, *schema, *supports_placement);
+            Self::Version { version, asks, schema, supports_placement, supports_health } => {
+                version::put(out, *version, [*asks, *supports_placement, *supports_health], *schema);
             }
         }
     }
@@ -350,6 +365,8 @@ impl<M: Message> PeerMessage<M> {
             20 => Self::Applied(Index(from.try_get_u64_le()?)),
             21 => Self::Placement(PlacementMessage::decode_report(from)?),
             22 => Self::Placement(PlacementMessage::decode_from_leader(from)?),
+            23 => Self::HealthQuery { survey: from.try_get_u64_le()? },
+            24 => Self::HealthReport { survey: from.try_get_u64_le()? },
             _ => return Err(MessageError("unknown kind")),
         };
         if from.has_remaining() { Err(MessageError("bytes are left over")) } else { Ok(message) }

@@ -26,6 +26,8 @@ pub(crate) struct Context {
     pub(crate) activity: Activity,
     /// Whether the replica belongs to a host, in a group other than 0.
     pub(crate) is_hosted: bool,
+    /// The time at which the driver enabled health checks.
+    pub(crate) health_enabled_at: Option<Time>,
     /// The engine's capabilities.
     pub(crate) capabilities: Capabilities,
     /// The monotonic time at the start of the current call.
@@ -66,6 +68,7 @@ impl Context {
             config,
             activity,
             is_hosted,
+            health_enabled_at: None,
             capabilities,
             now,
             wall,

@@ -9,6 +9,7 @@ mod attach;
 pub(crate) mod backoff;
 pub(crate) mod context;
 mod effects;
+mod health_checks;
 pub(crate) mod log;
 mod log_time;
 pub(crate) mod members;
@@ -41,6 +42,7 @@ use crate::message::digest;
 use crate::read_level::ReadLevel;
 use crate::replica::apply::Apply;
 use crate::replica::context::{Context, move_all};
+use crate::replica::health_checks::HealthChecks;
 use crate::replica::log::LogState;
 use crate::replica::log_time::LogClock;
 use crate::replica::members::steady::WatchedMembers;
@@ -84,6 +86,8 @@ pub struct Replica<E: Engine, P, R> {
     scheduled: Option<Box<Scheduled>>,
     /// Set if this node has options of leader placement, or leads a member that has them.
     placement: Option<Box<Placement>>,
+    /// Set once this node has taken part in a health check.
+    health: Option<Box<HealthChecks>>,
     log_clock: LogClock,
     transfers: SnapshotTransfers,
     members: WatchedMembers<E::Options>,
@@ -135,6 +139,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub fn durable(&mut self, now: Time, seq: WriteSeq) {
         self.cx.now = now;
         self.log.writes.durable(seq);
+        self.log.slow_syncs.record(now, now.since(self.log.last_disk_progress), &self.cx.config);
         self.log.last_disk_progress = now;
         self.release_held();
         self.transfers.mark_durable(seq, self.log.commit, &mut self.cx);

@@ -92,6 +92,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             requests: Requests::new(&identity, &config),
             scheduled: None,
             placement: Placement::of(&config).filter(|_| E::CAPABILITIES.leadership_transfer),
+            health: None,
             log_clock: LogClock::default(),
             transfers: SnapshotTransfers::new(config.election_timeout_min),
             members: WatchedMembers::new(members),

@@ -47,6 +47,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 self.requests.forwarding.set_unreachable(peer, &self.cx);
                 self.members.versions.peer_unreachable(now, peer);
                 self.members.peers.records.peer_unreachable(peer);
+                self.set_supports_health(peer, None);
                 self.step(Event::Unreachable(peer));
             }
             TransportEvent::Down(peer) => self.record_down(now, peer),
@@ -228,9 +229,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 self.members.versions.schemas.record_schema(self.cx.now, from, schema);
             }
             PeerMessage::Placement(message) => self.placement_received(from, message),
-            PeerMessage::Version { version, asks, schema, supports_placement } => {
+            PeerMessage::Version { version, asks, schema, supports_placement, supports_health } => {
                 self.placement.iter_mut().for_each(|it| it.version_received(from, supports_placement));
                 self.members.version_received(from, version, schema, asks, cx);
+                self.set_supports_health(from, Some(supports_health));
+            }
+            PeerMessage::HealthQuery { survey } => self.health_query_received(from, survey),
+            PeerMessage::HealthReport { survey } => {
+                self.health_report_received(from, survey, &attachment.into_bytes());
             }
             PeerMessage::StoreQuery
             | PeerMessage::Hello

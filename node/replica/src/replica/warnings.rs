@@ -20,6 +20,8 @@ const LOG_WINDOW: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub struct Warnings {
     texts: Vec<String>,
+    /// The time of the last occurrence of each text.
+    times: Vec<Time>,
     /// The lines that were logged within the window, with their times.
     lines: Vec<(Time, String)>,
     /// Number of changes to the warnings so far.
@@ -36,18 +38,31 @@ impl Warnings {
         &self.texts
     }
 
+    /// Returns the kept warnings with the times of their last occurrences.
+    pub(crate) fn with_times(&self) -> impl Iterator<Item = (Time, &str)> {
+        self.times.iter().copied().zip(self.texts.iter().map(String::as_str))
+    }
+
+    fn remove(&mut self, position: usize) {
+        self.texts.remove(position);
+        self.times.remove(position);
+    }
+
     /// Removes the warning about a failed snapshot. No other warning evicts it.
     pub(crate) fn clear_snapshot_failure(&mut self) {
-        let before = self.texts.len();
-        self.texts.retain(|text| !text.starts_with(SNAPSHOT_FAILED));
-        self.count += u64::from(self.texts.len() < before);
+        while let Some(position) = self.texts.iter().position(|text| text.starts_with(SNAPSHOT_FAILED)) {
+            self.remove(position);
+            self.count += 1;
+        }
     }
 
     /// Keeps a warning, and logs it unless the rate limit suppresses it.
     pub fn warn(&mut self, NodeId(node): NodeId, warning: &str) {
+        // A warning may quote a name from a user or a peer, which must not start a new log line.
+        let line = || warning.replace(char::is_control, " ");
         match self.keep(warning) {
-            Some(0) => tracing::warn!(node, "{warning}"),
-            Some(withheld) => tracing::warn!(node, withheld, "{warning}"),
+            Some(0) => tracing::warn!(node, "{}", line()),
+            Some(withheld) => tracing::warn!(node, withheld, "{}", line()),
             None => {}
         }
     }
@@ -58,9 +73,10 @@ impl Warnings {
         let before = self.texts.iter().position(|text| text == warning);
         if let Some(old) = before.or_else(|| (self.texts.len() == WARNINGS_MAX).then(|| self.most_frequent()))
         {
-            self.texts.remove(old);
+            self.remove(old);
         }
         self.texts.push(warning.to_owned());
+        self.times.push(self.now);
         let now = self.now;
         self.lines.retain(|(at, _)| now < *at + LOG_WINDOW);
         let is_new = self.lines.iter().all(|(_, line)| line != warning);

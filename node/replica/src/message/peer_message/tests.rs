@@ -47,11 +47,23 @@ fn golden() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
             "0b 737461746573206f662073746f72653a 02 07000000000000000000000000000000",
         ),
         (
-            PeerMessage::Version { version, asks: false, schema: 4, supports_placement: false },
+            PeerMessage::Version {
+                version,
+                asks: false,
+                schema: 4,
+                supports_placement: false,
+                supports_health: false,
+            },
             "0b 76657273696f6e206f66206e6f64653a 02 01000000 02000000 00000000 04000000",
         ),
         (
-            PeerMessage::Version { version, asks: true, schema: 0, supports_placement: true },
+            PeerMessage::Version {
+                version,
+                asks: true,
+                schema: 0,
+                supports_placement: true,
+                supports_health: false,
+            },
             "0b 76657273696f6e206f66206e6f64653a 02 01000000 02000000 01010000 00000000",
         ),
         (

@@ -31,19 +31,14 @@ pub(crate) fn get_hello<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageEr
     if padding == PADDING { Ok(PeerMessage::Hello) } else { Err(MessageError("an unknown hello")) }
 }
 
-/// Encodes a version message: 8 bytes for the version, 1 for `asks`, 1 for `supports_placement`, 2 zero bytes, and 4 for the
-/// [digest](consensus_api::PayloadSchema::digest) of the command schema.
-pub(crate) fn put(
-    out: &mut BytesMut,
-    version: ClusterVersion,
-    asks: bool,
-    schema: u32,
-    supports_placement: bool,
-) {
+/// Encodes a version message: 8 bytes for the version, 1 for each of the `flags` (`asks`, `supports_placement`, `supports_health`), a zero
+/// byte, and 4 for the [digest](consensus_api::PayloadSchema::digest) of the command schema.
+pub(crate) fn put(out: &mut BytesMut, version: ClusterVersion, flags: [bool; 3], schema: u32) {
     out.put_u128_le(VERSION_MARK.0);
     out.put_u8(2);
     version.encode(out);
-    out.put_slice(&[asks.into(), supports_placement.into(), 0, 0]);
+    out.put_slice(&flags.map(u8::from));
+    out.put_u8(0);
     out.put_u32_le(schema);
 }
 
@@ -69,8 +64,15 @@ pub(crate) fn get<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageError> {
         return Err(MessageError("an unknown version message"));
     }
     let version = ClusterVersion::decode(from)?;
-    let [asks, supports_placement, ..] = from.try_get_u32_le()?.to_le_bytes().map(|byte| byte & 1 != 0);
-    Ok(PeerMessage::Version { version, asks, schema: from.try_get_u32_le()?, supports_placement })
+    let [asks, supports_placement, supports_health, _] =
+        from.try_get_u32_le()?.to_le_bytes().map(|byte| byte & 1 != 0);
+    Ok(PeerMessage::Version {
+        version,
+        asks,
+        schema: from.try_get_u32_le()?,
+        supports_placement,
+        supports_health,
+    })
 }
 
 /// Reserved store ID that marks a [`PeerMessage::DurableStates`].

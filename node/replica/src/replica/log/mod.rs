@@ -13,6 +13,7 @@ use self::disk_space::DiskSpaceMonitor;
 use self::entry_blocks::EntryBlocks;
 use self::write_pipeline::WritePipeline;
 use crate::config::NodeConfig;
+use crate::health::local::SlowSyncs;
 use crate::origin::hard_state::StoredOrigin;
 
 /// The replica's view of its log. `M` is the engine's message type.
@@ -27,6 +28,7 @@ pub(crate) struct LogState<M> {
     pub(crate) disk_space: DiskSpaceMonitor,
     /// The time since which the disk has reported no progress. Meaningful only while a write is in flight.
     pub(crate) last_disk_progress: Time,
+    pub(crate) slow_syncs: SlowSyncs,
 }
 
 impl<M> LogState<M> {
@@ -39,6 +41,7 @@ impl<M> LogState<M> {
             blocks: EntryBlocks::default(),
             disk_space: DiskSpaceMonitor::new(),
             last_disk_progress: Time::ZERO,
+            slow_syncs: SlowSyncs::default(),
         }
     }
 

@@ -13,6 +13,7 @@ use crate::message::hello::Hello;
 use crate::message::peer_message::{NodeMessage, PeerMessage, StoreVerdict};
 use crate::replica::context::Context;
 use crate::replica::members::Members;
+use crate::status::Status;
 
 /// The result of a handshake.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -72,6 +73,17 @@ impl<O: Clone> Members<O> {
             }
         }
         self.removal.record_membership(now, at, members);
+    }
+
+    /// Returns the text of the problem, if the store that `status` lists as refused for `peer` belongs to another cluster.
+    pub(crate) fn foreign_cluster_warning(&self, peer: NodeId, status: &Status) -> Option<String> {
+        let refusal = status.refused_stores.iter().find(|refusal| refusal.node == peer)?;
+        (self.handshakes.get(&peer) == Some(&(refusal.found, Relation::OtherCluster))).then(|| {
+            format!(
+                "Node {peer} belongs to another cluster of this name, so it is refused. Start it with its own data directory, or \
+                 remove it and add it again with an empty directory."
+            )
+        })
     }
 
     /// Returns whether `member` must not get entries yet, because no store of it is recorded or has completed the handshake.

@@ -206,7 +206,11 @@ impl Versions {
     /// Sends this node's version to `to`. With `asks`, requests the receiver's version.
     pub(crate) fn send_version(&self, to: NodeId, asks: bool, cx: &mut Context) {
         let (version, schema) = (self.own, self.schemas.own_digest());
-        cx.send(to, PeerMessage::Version { version, asks, schema, supports_placement: true });
+        let supports_health = cx.health_enabled_at.is_some();
+        cx.send(
+            to,
+            PeerMessage::Version { version, asks, schema, supports_placement: true, supports_health },
+        );
     }
 
     /// Requests the members' addresses from `node`. A node that has not reported its version may be unable to decode that request, so it is

@@ -1,0 +1,173 @@
+//! The inputs of the health model: [`Findings`] that a storage, a transport or a service reports about itself.
+//!
+//! A finding is a current condition, not an event. The node collects all findings again for each health check, so a condition disappears
+//! when its source stops reporting it.
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::LogTime;
+
+/// The impact of a problem.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// The member serves no requests, or could not take over from a failed member.
+    Error,
+    /// The member serves requests, but with less redundancy or headroom.
+    Warning,
+}
+
+macro_rules! problem_kinds {
+    ($($(#[$doc:meta])+ $variant:ident = $name:literal,)+) => {
+        /// The category of a problem. Its [name](Self::name) is the label `kind` of the metrics, and is stable.
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+        #[non_exhaustive]
+        pub enum ProblemKind {
+            $($(#[$doc])+ $variant,)+
+        }
+
+        impl ProblemKind {
+            /// All kinds.
+            pub const ALL: &[Self] = &[$(Self::$variant),+];
+
+            /// Returns the name in metrics and JSON, such as `disk_full`.
+            pub const fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $name,)+
+                }
+            }
+        }
+    };
+}
+
+problem_kinds! {
+    /// The node has stopped.
+    Stopped = "stopped",
+    /// The node was removed from the cluster.
+    Removed = "removed",
+    /// Several clusters have the same name, or a member belongs to another cluster.
+    ClusterMismatch = "cluster_mismatch",
+    /// The cluster or a member has no leader. With a leaderless engine, it reaches no majority.
+    NoLeader = "no_leader",
+    /// A member runs on a disk other than the disk that the membership records.
+    StoreRefused = "store_refused",
+    /// No member is connected to a member.
+    MemberUnreachable = "member_unreachable",
+    /// A member is connected, but does not respond.
+    MemberUnresponsive = "member_unresponsive",
+    /// The handshake with a member fails, for example because of a certificate or a secret.
+    HandshakeRefused = "handshake_refused",
+    /// Running members do not reach each other.
+    BrokenLink = "broken_link",
+    /// A member's disk is full.
+    DiskFull = "disk_full",
+    /// A member's disk is nearly full.
+    DiskLow = "disk_low",
+    /// A member's disk syncs slowly, or not at all.
+    SlowSync = "slow_sync",
+    /// A member's log or snapshot is corrupt.
+    DataDamaged = "data_damaged",
+    /// A member cannot take a snapshot.
+    SnapshotFailed = "snapshot_failed",
+    /// A member lacks committed entries.
+    ReplicationLag = "replication_lag",
+    /// A member's state machine is behind its committed entries.
+    ApplyLag = "apply_lag",
+    /// A certificate expires soon, or has expired.
+    CertificateExpiry = "certificate_expiry",
+    /// A member's wall clock differs from the other members' clocks.
+    ClockSkew = "clock_skew",
+    /// The members have run different versions for a long time.
+    VersionSkew = "version_skew",
+    /// A single zone has a majority of the voters.
+    ZoneMajority = "zone_majority",
+    /// Discovery is misconfigured, or cannot gossip.
+    Discovery = "discovery",
+    /// A problem of the service, or of a kind that this version does not know.
+    Other = "other",
+}
+
+impl Serialize for ProblemKind {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.name())
+    }
+}
+
+impl<'de> Deserialize<'de> for ProblemKind {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let name = String::deserialize(deserializer)?;
+        Ok(Self::ALL.iter().copied().find(|kind| kind.name() == name).unwrap_or(Self::Other))
+    }
+}
+
+/// A current fault of the reporting member.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Condition {
+    /// The category.
+    pub kind: ProblemKind,
+    /// The impact. A member with an [`Error`](Severity::Error) does not count towards the failures that the cluster tolerates.
+    pub severity: Severity,
+    /// The affected object, such as a file name. Conditions with the same kind and subject have the same start time.
+    pub subject: String,
+    /// What is wrong. The node puts `Node 3: ` in front of it.
+    pub cause: String,
+    /// What the operator should do.
+    pub remedy: String,
+}
+
+impl Condition {
+    /// Creates a condition with the severity [`Severity::Warning`].
+    pub fn warning(kind: ProblemKind, cause: impl Into<String>, remedy: impl Into<String>) -> Self {
+        let (cause, remedy) = (cause.into(), remedy.into());
+        Self { kind, severity: Severity::Warning, subject: String::new(), cause, remedy }
+    }
+
+    /// Creates a condition with the severity [`Severity::Error`].
+    pub fn error(kind: ProblemKind, cause: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { severity: Severity::Error, ..Self::warning(kind, cause, remedy) }
+    }
+
+    /// Sets the [subject](Self#structfield.subject).
+    #[must_use]
+    pub fn subject(self, subject: impl Into<String>) -> Self {
+        Self { subject: subject.into(), ..self }
+    }
+}
+
+/// The space that a member's data takes, and the space that its disk has left.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct DiskUsage {
+    /// The size of the log and the snapshots, in bytes.
+    pub data_bytes: u64,
+    /// The space that the process can still use, in bytes.
+    pub free_bytes: u64,
+    /// The size of the file system, in bytes.
+    pub capacity_bytes: u64,
+}
+
+/// The validity period of a certificate that a member uses.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct CertificateValidity {
+    /// A noun phrase that identifies the certificate, such as `the certificate in /etc/orders/node.pem`.
+    pub name: String,
+    /// The start of the period.
+    pub not_before: LogTime,
+    /// The end of the period.
+    pub not_after: LogTime,
+}
+
+/// The facts that the parts of a node report in a health check. The node derives problems from the disk usage and the certificates.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[non_exhaustive]
+pub struct Findings {
+    /// The current faults.
+    pub conditions: Vec<Condition>,
+    /// The usage of the log's disk.
+    pub disk: Option<DiskUsage>,
+    /// The certificates in use, including the certificates of authorities.
+    pub certificates: Vec<CertificateValidity>,
+    /// The address of the member's client listener, as `host:port`. An unspecified host, such as `0.0.0.0`, stands for the host at which
+    /// the other members reach this member.
+    pub client_address: Option<String>,
+}

@@ -1,0 +1,167 @@
+//! [`ClusterSurvey`]: asks the endpoints for their health checks, and finds the members that the endpoints do not reach.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use futures::future::{join, join_all};
+use quorate::admin::AdminClient;
+use quorate::health::{Health, MemberHealth};
+use quorate::machine::LogTime;
+use quorate::runtime::PlacementStatus;
+use quorate::{Error, Index, NodeId, Status};
+use tokio::time::{sleep, timeout};
+
+/// Timeout of the linearizable read. A node that exceeds it counts as not ready.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for a member that the operator has not named. It exceeds the duration of a health check with the default options.
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time in which the members of a release without health checks must reach the commit index.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+/// Interval between the statuses that are compared with the commit index.
+const CATCH_UP_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The responses of a node.
+pub(crate) struct NodeState {
+    pub(crate) status: Status,
+    pub(crate) health: Health,
+    pub(crate) placement: Option<PlacementStatus>,
+    /// The latency of a linearizable read on the node, or the reason why the read failed.
+    pub(crate) readiness: Result<Duration, String>,
+}
+
+/// The state of a cluster, from all nodes that responded.
+pub(crate) struct ClusterSurvey {
+    /// The response of each endpoint that the operator has named.
+    pub(crate) endpoints: Vec<(String, Result<NodeState, Error>)>,
+    /// The responses of the members that no endpoint reaches.
+    pub(crate) found: Vec<NodeState>,
+    /// The combined health. `None` if no node responded.
+    pub(crate) health: Option<Health>,
+}
+
+impl ClusterSurvey {
+    /// Surveys the cluster of `endpoints`. `connect` returns a client for an address.
+    pub(crate) async fn run(endpoints: &[&str], connect: impl Fn(&[&str]) -> AdminClient) -> Self {
+        let clients: Vec<AdminClient> = endpoints.iter().map(|endpoint| connect(&[endpoint])).collect();
+        let statuses = join_all(clients.iter().map(status)).await;
+        let committed = statuses.iter().flatten().map(|status| status.commit).max().unwrap_or_default();
+        let states = clients.iter().zip(statuses).map(async |(client, first)| {
+            first?;
+            query(client, committed).await
+        });
+        let endpoints = endpoints.iter().map(|endpoint| (*endpoint).to_owned()).zip(join_all(states).await);
+        let mut survey = Self { endpoints: endpoints.collect(), found: Vec::new(), health: None };
+        let mut asked = BTreeSet::new();
+        loop {
+            survey.health = Health::merge(survey.nodes().map(|node| node.health.clone()));
+            let Some(health) = &survey.health else { return survey };
+            let silent = health.members.iter().filter(|member| member.report().is_none());
+            let mut addresses: Vec<(NodeId, &str)> =
+                silent.filter_map(|it| Some((it.node, client_address(it)?))).collect();
+            addresses.retain(|(node, address)| {
+                survey.endpoints.iter().all(|(named, _)| named != address) && asked.insert(*node)
+            });
+            let states = addresses.into_iter().map(async |(node, address)| {
+                let state =
+                    timeout(MEMBER_TIMEOUT, query(&connect(&[address]), committed)).await.ok()?.ok()?;
+                // Another process may have the address now.
+                (state.status.node == node && state.health.cluster_id == health.cluster_id).then_some(state)
+            });
+            let found: Vec<NodeState> = join_all(states).await.into_iter().flatten().collect();
+            if found.is_empty() {
+                return survey;
+            }
+            survey.found.extend(found);
+        }
+    }
+
+    /// Returns all nodes that responded.
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = &NodeState> {
+        self.endpoints.iter().filter_map(|(_, state)| state.as_ref().ok()).chain(&self.found)
+    }
+
+    /// Returns the node whose view [`health`](Self::health) is based on.
+    pub(crate) fn observer(&self) -> Option<&NodeState> {
+        let health = self.health.as_ref()?;
+        self.nodes()
+            .find(|node| (node.status.node, node.health.cluster_id) == (health.observer, health.cluster_id))
+    }
+
+    /// Returns the readiness of the observer, or of another node if that node is ready.
+    pub(crate) fn readiness(&self) -> Option<&Result<Duration, String>> {
+        self.nodes()
+            .find(|node| node.readiness.is_ok())
+            .or_else(|| self.observer())
+            .map(|node| &node.readiness)
+    }
+
+    /// Returns a line for each endpoint that did not respond.
+    pub(crate) fn errors(&self) -> Vec<String> {
+        let errors =
+            self.endpoints.iter().filter_map(|(endpoint, state)| Some((endpoint, state.as_ref().err()?)));
+        errors.map(|(endpoint, error)| endpoint_error(endpoint, &error.to_string())).collect()
+    }
+}
+
+/// Formats an endpoint's error, prefixed with the endpoint unless the error names it already.
+pub(crate) fn endpoint_error(endpoint: &str, error: &str) -> String {
+    let error = error.strip_suffix("; it did not happen").unwrap_or(error);
+    if error.contains(endpoint) { error.to_owned() } else { format!("{endpoint}: {error}") }
+}
+
+/// Returns the client address of a member. A loopback address of another machine would address this machine, so it is omitted.
+fn client_address(member: &MemberHealth) -> Option<&str> {
+    let is_loopback = |address: &str| {
+        address.starts_with("localhost:")
+            || address.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_loopback())
+    };
+    let address = member.client_address.as_deref()?;
+    (!is_loopback(address) || member.address.as_deref().is_none_or(is_loopback)).then_some(address)
+}
+
+async fn status(client: &AdminClient) -> Result<Status, Error> {
+    let missing = || Err(Error::Refused { reason: "the node returned no status".to_owned() });
+    client.statuses().await.pop().map_or_else(missing, |(_, status)| status)
+}
+
+async fn query(client: &AdminClient, committed: Index) -> Result<NodeState, Error> {
+    // An earlier release closes the connection in response, so no other call may be in flight.
+    let health = match client.health().await {
+        Ok(health) => health,
+        Err(_) => health_from_statuses(client, committed).await?,
+    };
+    let status = status(client).await?;
+    let (mut placements, readiness) = join(client.leader_placements(), readiness(client, &status)).await;
+    let placement = placements.pop().and_then(|(_, placement)| placement.ok().flatten());
+    Ok(NodeState { status, health, placement, readiness })
+}
+
+async fn readiness(client: &AdminClient, status: &Status) -> Result<Duration, String> {
+    let stopped = status.stopped.as_ref().map(|cause| format!("the node has stopped: {cause}"));
+    if let Some(cause) = stopped.or_else(|| status.why_no_leader()) {
+        return Err(cause);
+    }
+    let start = Instant::now();
+    match timeout(READ_TIMEOUT, client.members()).await {
+        Ok(read) => read.map(|_| start.elapsed()).map_err(|error| error.to_string()),
+        Err(_) => Err(format!("a read takes longer than {READ_TIMEOUT:?}")),
+    }
+}
+
+/// Returns the health of a node whose release has no health checks.
+async fn health_from_statuses(client: &AdminClient, committed: Index) -> Result<Health, Error> {
+    let cluster_id = client.cluster_ids().await.pop().and_then(|(_, id)| id.ok().flatten());
+    let deadline = Instant::now() + CATCH_UP_TIMEOUT;
+    loop {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let mut health =
+            Health::from_status(&status(client).await?, committed, LogTime(now.as_millis() as u64));
+        let lags = health.members.iter().any(|member| member.lag_entries + member.unapplied_entries > 0);
+        if !lags || Instant::now() >= deadline {
+            health.cluster_id = cluster_id;
+            return Ok(health);
+        }
+        sleep(CATCH_UP_INTERVAL).await;
+    }
+}

@@ -1,0 +1,92 @@
+//! The command `wait`: blocks until a node can be stopped, or until the cluster has no problems.
+
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use quorate::NodeId;
+use quorate::admin::AdminClient;
+use quorate::health::{Health, ProblemKind};
+use serde_json::json;
+use tokio::time::sleep;
+
+use crate::options::{Options, node_id};
+use crate::print;
+use crate::survey::ClusterSurvey;
+use crate::text::printable;
+
+/// Interval between health checks.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The options of `wait`.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Settings {
+    /// The node that is to be stopped. Without it, wait until the cluster has no problems
+    #[arg(value_parser = node_id)]
+    id: Option<NodeId>,
+    /// Fail after this time
+    #[arg(long, value_name = "SECONDS", default_value_t = 600)]
+    timeout: u64,
+}
+
+/// Checks the cluster until the condition holds. Prints the reason for waiting to standard error whenever its kind changes.
+pub(crate) async fn run(
+    endpoints: &[&str],
+    connect: impl Fn(&[&str]) -> AdminClient,
+    settings: &Settings,
+    options: &Options,
+) -> Result<(), String> {
+    let (start, mut shown) = (Instant::now(), None);
+    loop {
+        let survey = ClusterSurvey::run(endpoints, &connect).await;
+        let Some(obstacle) = obstacle(&survey, settings.id)? else { break };
+        let problems = survey.health.iter().flat_map(|health| &health.problems);
+        let reason = problems
+            .clone()
+            .fold(obstacle, |reason, problem| format!("{reason}\n  {}", printable(&problem.cause)));
+        if start.elapsed().as_secs() >= settings.timeout {
+            return Err(format!("timed out: {reason}"));
+        }
+        let kinds = Some(problems.map(|problem| (problem.kind, problem.node)).collect::<Vec<_>>());
+        if !options.json && shown != kinds {
+            eprintln!("Waiting: {reason}");
+            shown = kinds;
+        }
+        sleep(CHECK_INTERVAL).await;
+    }
+    let done =
+        settings.id.map_or_else(|| "No problems.".to_owned(), |id| format!("Node {id} can be stopped."));
+    let line = if options.json {
+        options.json_in_group(json!({ "done": done })).to_string()
+    } else {
+        options.text_in_group(&done)
+    };
+    print(&format!("{line}\n"))
+}
+
+/// Returns the reason to keep waiting. Fails if `node` is not a member, which is probably a typing error.
+fn obstacle(survey: &ClusterSurvey, node: Option<NodeId>) -> Result<Option<String>, String> {
+    let (Some(health), Some(readiness)) = (&survey.health, survey.readiness()) else {
+        return Ok(Some(printable(&survey.errors().join("; "))));
+    };
+    if readiness.is_err() {
+        return Ok(Some("the cluster does not serve".to_owned()));
+    }
+    Ok(match node {
+        None => (!health.problems.is_empty()).then(|| "the cluster has problems".to_owned()),
+        Some(node) if health.member(node).is_none() => {
+            return Err(format!("node {node} is not a member; `quorate members` lists the members"));
+        }
+        Some(_) if has_several_clusters(health) => {
+            Some("the endpoints belong to different clusters".to_owned())
+        }
+        Some(node) => (!health.can_stop(node))
+            .then(|| format!("without node {node}, no majority of the voters could serve")),
+    })
+}
+
+fn has_several_clusters(health: &Health) -> bool {
+    health
+        .problems
+        .iter()
+        .any(|problem| problem.kind == ProblemKind::ClusterMismatch && problem.node.is_none())
+}

@@ -1,0 +1,66 @@
+//! [`HealthGauge`]: the metrics of the health model.
+
+use consensus_api::health::{ProblemKind, Severity};
+
+use crate::health::Health;
+
+/// A gauge of the health model, as a member exports it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct HealthGauge {
+    /// The metric's name.
+    pub name: &'static str,
+    /// The metric's description.
+    pub help: &'static str,
+    /// Each value, with the labels that it has in addition to `cluster` and `node`.
+    pub samples: Vec<(Vec<(&'static str, &'static str)>, i64)>,
+}
+
+impl Health {
+    /// Returns the gauges that the observer exports. The set of labels never changes, so no series goes stale.
+    pub fn gauges(&self) -> Vec<HealthGauge> {
+        let to_value = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
+        let own = self.own_report();
+        let (disk, member) = (own.and_then(|own| own.disk), self.member(self.observer));
+        let expiry = own.and_then(|own| own.certificates.iter().map(|it| it.not_after.0 / 1000).min());
+        let plain = [
+            (
+                "quorate_lag_entries",
+                "Committed entries that this node lacks.",
+                member.map(|it| it.lag_entries),
+            ),
+            ("quorate_data_bytes", "Size of the log and the snapshots.", disk.map(|disk| disk.data_bytes)),
+            ("quorate_disk_free_bytes", "Free space on the log's disk.", disk.map(|disk| disk.free_bytes)),
+            (
+                "quorate_disk_capacity_bytes",
+                "Size of the log's file system.",
+                disk.map(|disk| disk.capacity_bytes),
+            ),
+            (
+                "quorate_certificate_expiry_timestamp_seconds",
+                "Unix time at which the first certificate expires.",
+                expiry,
+            ),
+        ];
+        let gauge = |name, help, value| HealthGauge { name, help, samples: vec![(Vec::new(), value)] };
+        let tolerated = self.failures_tolerated().map_or(-1, |failures| to_value(failures as u64));
+        let help = "Further voters that may fail; -1 if less than a majority is fit.";
+        let mut gauges = vec![self.problem_gauge(), gauge("quorate_failures_tolerated", help, tolerated)];
+        gauges.extend(
+            plain.into_iter().filter_map(|(name, help, value)| Some(gauge(name, help, to_value(value?)))),
+        );
+        gauges
+    }
+
+    fn problem_gauge(&self) -> HealthGauge {
+        let severities = [(Severity::Error, "error"), (Severity::Warning, "warning")];
+        let samples = ProblemKind::ALL.iter().flat_map(|kind| {
+            severities.map(|(severity, name)| {
+                let problems = self.problems.iter().filter(|it| it.kind == *kind && it.severity == severity);
+                (vec![("kind", kind.name()), ("severity", name)], problems.map(|_| 1).sum())
+            })
+        });
+        let help = "Current problems of the cluster, as this node sees them.";
+        HealthGauge { name: "quorate_problems", help, samples: samples.collect() }
+    }
+}

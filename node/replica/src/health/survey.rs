@@ -1,0 +1,176 @@
+//! [`Survey`]: a health check in progress.
+//!
+//! The target of a survey is the highest commit index that any member had when it was first asked. A member lags if it does not reach the
+//! target before the timeout. So lag is measured in time, and is independent of the write rate and the size of entries.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use consensus_api::{Address, ConnectionState, Index, LogTime, NodeId, Time};
+
+use crate::health::{Contact, Health, MemberHealth, MemberReport, assessment};
+use crate::status::Status;
+
+/// The reports that a health check has collected so far.
+#[derive(Debug)]
+pub(crate) struct Survey {
+    pub(crate) id: u64,
+    pub(crate) started_at: Time,
+    target: Index,
+    /// The newest report of each member, with the lowest and the highest possible offset of its wall clock in milliseconds.
+    reports: BTreeMap<NodeId, (MemberReport, [i64; 2])>,
+}
+
+/// What an observer knows about a peer apart from the current survey.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct KnownPeer {
+    /// Whether the peer responds to health queries. `None` until it has sent its version on the current connection.
+    pub(crate) supports_health: Option<bool>,
+    pub(crate) client_address: Option<String>,
+    pub(crate) zone: Option<String>,
+}
+
+/// What an observer knows about each peer.
+pub(crate) type KnownPeers = BTreeMap<NodeId, KnownPeer>;
+
+impl Survey {
+    pub(crate) const fn new(id: u64, now: Time) -> Self {
+        Self { id, started_at: now, target: Index::ZERO, reports: BTreeMap::new() }
+    }
+
+    /// Records a report. `now` and `wall` are the observer's clocks.
+    pub(crate) fn record(&mut self, report: MemberReport, now: Time, wall: LogTime) {
+        if !self.reports.contains_key(&report.node) {
+            self.target = self.target.max(report.commit);
+        }
+        // The member read its clock between the start of the survey and now.
+        let elapsed = i64::try_from(now.since(self.started_at).as_millis()).unwrap_or(i64::MAX);
+        let offset = report.wall.0.wrapping_sub(wall.0).cast_signed();
+        self.reports.insert(report.node, (report, [offset, offset.saturating_add(elapsed)]));
+    }
+
+    /// Returns whether the survey still waits for `node`.
+    pub(crate) fn waits_for(&self, node: NodeId, status: &Status, peers: &KnownPeers) -> bool {
+        match self.reports.get(&node) {
+            Some((report, _)) => report.commit.min(report.applied) < self.target,
+            None if reach(status, node) == Some(ConnectionState::Closed) => false,
+            None if supports_health(peers, node) == Some(false) => self.known_lag(node, status) > 0,
+            None => true,
+        }
+    }
+
+    /// Returns the result. Problems that no member has reported start at `wall`.
+    pub(crate) fn finish(
+        &self,
+        status: &Status,
+        peers: &KnownPeers,
+        skew_max: Duration,
+        wall: LogTime,
+    ) -> Health {
+        let membership = &status.membership;
+        let mut nodes: Vec<NodeId> = membership.members().chain([status.node]).collect();
+        nodes.sort_unstable();
+        nodes.dedup();
+        let voter_sets =
+            [membership.voters(), membership.outgoing()].into_iter().filter(|voters| !voters.is_empty());
+        let mut health = Health {
+            cluster: String::new(),
+            cluster_id: self.reports.get(&status.node).and_then(|(own, _)| own.cluster_id),
+            observer: status.node,
+            checked_at: wall,
+            members: nodes.into_iter().map(|node| self.member(node, status, peers, skew_max)).collect(),
+            problems: Vec::new(),
+            warnings: Vec::new(),
+            voter_sets: voter_sets.map(<[NodeId]>::to_vec).collect(),
+        };
+        health.problems = assessment::problems(&health);
+        health
+    }
+
+    fn member(&self, node: NodeId, status: &Status, peers: &KnownPeers, skew_max: Duration) -> MemberHealth {
+        let report = self.reports.get(&node).map(|(report, _)| report);
+        let connection = status.connections.iter().find(|connection| connection.peer == node);
+        let address = status.membership.address(node).or_else(|| Some(&connection?.address));
+        let address = address.filter(|address| !address.is_empty()).map(str::to_owned);
+        let known = peers.get(&node).cloned().unwrap_or_default();
+        let (client_address, zone) = report
+            .map_or((known.client_address, known.zone), |it| (it.client_address.clone(), it.zone.clone()));
+        let is_connected = match connection {
+            Some(connection) => connection.reach == ConnectionState::Open && connection.calls,
+            None => known.supports_health == Some(false),
+        };
+        let contact = match report {
+            Some(report) => Contact::Reported(Box::new(report.clone())),
+            None if is_connected && known.supports_health != Some(true) => {
+                Contact::Connected { is_lag_known: status.peers.iter().any(|progress| progress.peer == node) }
+            }
+            None => Contact::Silent,
+        };
+        let behind = |index: Index, of: Index| of.0.saturating_sub(index.0);
+        MemberHealth {
+            node,
+            client_address: client_address.and_then(|client| reachable_address(&client, address.as_deref())),
+            address,
+            zone,
+            lag_entries: match &contact {
+                Contact::Reported(report) => behind(report.commit, self.target),
+                Contact::Connected { .. } => self.known_lag(node, status),
+                Contact::Silent => 0,
+            },
+            unapplied_entries: report.map_or(0, |it| behind(it.applied, it.commit.min(self.target))),
+            clock_skew_ms: self
+                .clock_skew(node)
+                .filter(|ms| u128::from(ms.unsigned_abs()) > skew_max.as_millis())
+                .unwrap_or(0),
+            contact,
+        }
+    }
+
+    /// Returns the entries that `node` lacks according to the observer, which only a leader knows.
+    fn known_lag(&self, node: NodeId, status: &Status) -> u64 {
+        let progress = status.peers.iter().find(|progress| progress.peer == node);
+        progress.map_or(0, |progress| self.target.0.saturating_sub(progress.matched.0))
+    }
+
+    /// Returns the smallest possible offset of the wall clock of `node` from the median, in milliseconds.
+    fn clock_skew(&self, node: NodeId) -> Option<i64> {
+        let mut offsets: Vec<[i64; 2]> = self.reports.values().map(|(_, offset)| *offset).collect();
+        offsets.sort_unstable();
+        let ([low, high], [median_low, median_high]) =
+            (self.reports.get(&node)?.1, offsets[(offsets.len() - 1) / 2]);
+        Some(low.saturating_sub(median_high).max(0) + high.saturating_sub(median_low).min(0))
+    }
+}
+
+/// Implements [`Health::from_status`].
+pub(super) fn from_status(status: &Status, committed: Index, now: LogTime) -> Health {
+    let mut survey = Survey::new(0, Time::ZERO);
+    survey.record(MemberReport::from_status(status, now), Time::ZERO, now);
+    survey.target = committed;
+    // Without connection states, nothing shows that a member is absent.
+    let unasked = KnownPeer { supports_health: Some(false), ..KnownPeer::default() };
+    let running_peers = status.membership.members().filter(|_| status.stopped.is_none());
+    let mut health =
+        survey.finish(status, &running_peers.map(|it| (it, unasked.clone())).collect(), Duration::MAX, now);
+    health.warnings = status.notes.iter().map(|note| (LogTime::ZERO, note.clone())).collect();
+    health
+}
+
+fn reach(status: &Status, node: NodeId) -> Option<ConnectionState> {
+    status.connections.iter().find(|connection| connection.peer == node).map(|connection| connection.reach)
+}
+
+fn supports_health(peers: &KnownPeers, node: NodeId) -> Option<bool> {
+    peers.get(&node)?.supports_health
+}
+
+/// Replaces an unspecified host in `client` by the host of `peer`.
+fn reachable_address(client: &str, peer: Option<&str>) -> Option<String> {
+    match client.rsplit_once(':')? {
+        ("0.0.0.0" | "[::]", port) => {
+            let peer = peer?.parse::<Address>().ok()?.to_string();
+            Some(format!("{}:{port}", peer.rsplit_once(':')?.0))
+        }
+        _ => Some(client.to_owned()),
+    }
+}

@@ -1,0 +1,189 @@
+//! [`HealthChecks`]: runs health checks with the other members, and responds to their queries.
+//!
+//! The driver enables health checks, because a report includes findings of the storage and the transport.
+
+use std::mem;
+use std::time::Duration;
+
+use bytes::Bytes;
+use consensus_api::health::{Findings, ProblemKind};
+use consensus_api::{Engine, LogTime, NodeId, Time};
+
+use crate::health::survey::{KnownPeers, Survey};
+use crate::health::tracker::ProblemTracker;
+use crate::health::{Health, MemberReport, local};
+use crate::message::peer_message::{NodeMessage, PeerMessage};
+use crate::replica::Replica;
+use crate::status::Status;
+
+/// Number of times that a survey asks a member that has not reached the target.
+const QUERIES_MAX: u32 = 20;
+
+/// The state of a replica's health checks.
+#[derive(Default, Debug)]
+pub(crate) struct HealthChecks {
+    peers: KnownPeers,
+    /// The survey that each peer waits for a report in.
+    queries: Vec<(NodeId, u64)>,
+    survey: Option<Survey>,
+    surveys_started: u64,
+    /// The time at which the survey asks again.
+    query_at: Time,
+    /// Whether a report has arrived since the survey was last advanced.
+    has_new_report: bool,
+    own_problems: ProblemTracker,
+    cluster_problems: ProblemTracker,
+}
+
+#[doc(hidden)]
+impl<E: Engine, P, R> Replica<E, P, R> {
+    /// Announces that this replica responds to health queries. The driver must then call [`advance_health`](Self::advance_health).
+    pub const fn enable_health_checks(&mut self, now: Time) {
+        self.cx.health_enabled_at = Some(now);
+    }
+
+    /// Starts a health check, in place of any check in progress.
+    pub fn start_health_check(&mut self, now: Time) {
+        let checks = self.health.get_or_insert_default();
+        checks.surveys_started += 1;
+        checks.survey =
+            Some(Survey::new(self.cx.identity.incarnation.0.wrapping_add(checks.surveys_started), now));
+        checks.query_at = now;
+    }
+
+    /// Returns the time at which [`advance_health`](Self::advance_health) has work.
+    #[inline]
+    pub fn health_deadline(&self) -> Time {
+        match &self.health {
+            Some(checks) if checks.has_new_report || !checks.queries.is_empty() => Time::ZERO,
+            Some(checks) if checks.survey.is_some() => checks.query_at,
+            _ => Time::MAX,
+        }
+    }
+
+    /// Returns this member's report. `findings` come from the storage, the transport and the service.
+    pub fn health_report(
+        &mut self,
+        now: Time,
+        wall: LogTime,
+        status: &Status,
+        mut findings: Findings,
+    ) -> MemberReport {
+        let (cx, log) = (&self.cx, &self.log);
+        let mut report = MemberReport::from_status(status, wall);
+        report.cluster_id = cx.origin.get().map(|origin| origin.id);
+        report.version = Some(env!("CARGO_PKG_VERSION").to_owned());
+        report.machine_version = self.members.versions.own.machine;
+        report.uptime_seconds = cx.health_enabled_at.map_or(0, |start| now.since(start).as_secs());
+        report.zone = cx.config.own_zone().map(str::to_owned);
+        for problem in report.problems.iter_mut().filter(|problem| problem.kind == ProblemKind::StoreRefused)
+        {
+            if let Some(cause) =
+                problem.node.and_then(|node| self.members.foreign_cluster_warning(node, status))
+            {
+                (problem.kind, problem.cause) = (ProblemKind::ClusterMismatch, cause);
+            }
+        }
+        let in_flight =
+            if log.writes.is_writing() { now.since(log.last_disk_progress) } else { Duration::ZERO };
+        // A write to a full disk waits for space.
+        let disk = if log.disk_space.is_full() {
+            Some(local::disk_full())
+        } else {
+            log.slow_syncs.condition(now, in_flight, &cx.config)
+        };
+        findings.conditions.extend(disk);
+        local::add_findings(&mut report, findings, &cx.config);
+        self.health.get_or_insert_default().own_problems.set_start_times(&mut report.problems);
+        report
+    }
+
+    /// Responds to queries with `report`, and advances the health check. Returns the result of a check that has ended.
+    pub fn advance_health(&mut self, now: Time, status: &Status, report: MemberReport) -> Option<Health> {
+        let (checks, cx) = (self.health.as_mut()?, &mut self.cx);
+        for (to, survey) in mem::take(&mut checks.queries) {
+            let message: NodeMessage = PeerMessage::HealthReport { survey };
+            cx.send_with(to, &message, Bytes::from(report.encode()).into(), None);
+        }
+        checks.has_new_report = false;
+        let (survey, wall, timeout) = (checks.survey.as_mut()?, report.wall, cx.config.health_timeout);
+        survey.record(report, now, wall);
+        let awaited =
+            status.membership.members().filter(|node| survey.waits_for(*node, status, &checks.peers));
+        let awaited: Vec<NodeId> = awaited.collect();
+        if awaited.is_empty() || now >= survey.started_at + timeout {
+            return self.finish_health_check(now, wall, status);
+        }
+        if now >= checks.query_at {
+            checks.query_at = (now + timeout / QUERIES_MAX).min(survey.started_at + timeout);
+            for node in awaited.into_iter().filter(|node| *node != status.node) {
+                match checks.peers.get(&node).and_then(|peer| peer.supports_health) {
+                    Some(true) => cx.send(node, PeerMessage::HealthQuery { survey: survey.id }),
+                    Some(false) => {}
+                    None => self.members.versions.send_version(node, true, cx),
+                }
+            }
+        }
+        None
+    }
+
+    fn finish_health_check(&mut self, now: Time, wall: LogTime, status: &Status) -> Option<Health> {
+        let (checks, config) = (self.health.as_mut()?, &self.cx.config);
+        let before = |age: Duration| LogTime(wall.0.saturating_sub(age.as_millis() as u64));
+        checks.peers.retain(|node, _| status.membership.contains(*node));
+        let mut health = checks.survey.take()?.finish(status, &checks.peers, config.clock_ahead_max, wall);
+        health.cluster = self.cx.identity.cluster.to_string();
+        health.warnings = self
+            .cx
+            .warnings
+            .with_times()
+            .map(|(at, text)| (before(now.since(at)), text.to_owned()))
+            .collect();
+        checks.cluster_problems.set_start_times(&mut health.problems);
+        // Versions differ during every rolling upgrade.
+        health
+            .problems
+            .retain(|it| it.kind != ProblemKind::VersionSkew || it.since <= before(config.version_skew_max));
+        if !self.cx.is_hosted {
+            checks.cluster_problems.log_changes(status.node, &health.problems, before(config.health_timeout));
+        }
+        Some(health)
+    }
+}
+
+impl<E: Engine, P, R> Replica<E, P, R> {
+    /// Records whether `peer` responds to health queries. `None` means that the peer may restart with another release.
+    pub(super) fn set_supports_health(&mut self, peer: NodeId, supports_health: Option<bool>) {
+        // A replica that has never run a check asks again when it needs to know.
+        let Some(checks) = self.health.as_mut().filter(|_| self.engine.membership().contains(peer)) else {
+            return;
+        };
+        let before =
+            mem::replace(&mut checks.peers.entry(peer).or_default().supports_health, supports_health);
+        if before != supports_health {
+            checks.query_at = self.cx.now;
+        }
+    }
+
+    pub(super) fn health_query_received(&mut self, from: NodeId, survey: u64) {
+        if self.cx.health_enabled_at.is_some() {
+            let queries = &mut self.health.get_or_insert_default().queries;
+            queries.retain(|(peer, _)| *peer != from);
+            queries.push((from, survey));
+        }
+    }
+
+    pub(super) fn health_report_received(&mut self, from: NodeId, id: u64, bytes: &[u8]) {
+        let Some(checks) = &mut self.health else { return };
+        let Some(survey) = checks.survey.as_mut().filter(|survey| survey.id == id) else { return };
+        match MemberReport::decode(bytes) {
+            Ok(report) if report.node == from => {
+                let peer = checks.peers.entry(from).or_default();
+                (peer.client_address, peer.zone) = (report.client_address.clone(), report.zone.clone());
+                survey.record(report, self.cx.now, self.cx.wall);
+                checks.has_new_report = true;
+            }
+            _ => self.cx.warn(format!("node {from} sent an invalid health report")),
+        }
+    }
+}
