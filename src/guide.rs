@@ -78,6 +78,7 @@ pages! {
     configuration "configuration",
     operating "operating",
     membership "membership",
+    health "health",
     monitoring "monitoring",
     recovery "recovery",
     storage_errors "storage-errors",

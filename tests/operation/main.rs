@@ -10,3 +10,4 @@ mod clocks;
 mod events;
 #[cfg(feature = "metrics")]
 mod metrics;
+mod topologies;

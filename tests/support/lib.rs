@@ -7,6 +7,7 @@ pub mod duplex_network;
 pub mod engines;
 #[cfg(target_os = "linux")]
 pub mod keepalive;
+pub mod links;
 #[cfg(feature = "__engine")]
 pub mod nodes;
 pub mod ports;

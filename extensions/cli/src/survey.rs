@@ -66,7 +66,9 @@ impl ClusterSurvey {
                 let state =
                     timeout(MEMBER_TIMEOUT, query(&connect(&[address]), committed)).await.ok()?.ok()?;
                 // Another process may have the address now.
-                (state.status.node == node && state.health.cluster_id == health.cluster_id).then_some(state)
+                (state.status.node == node
+                    && state.health.cluster_id.is_none_or(|id| Some(id) == health.cluster_id))
+                .then_some(state)
             });
             let found: Vec<NodeState> = join_all(states).await.into_iter().flatten().collect();
             if found.is_empty() {

@@ -144,8 +144,8 @@ impl Status {
         // The other members are running, and reject this process as a duplicate of its node.
         let mut refusals = unreachable.clone().filter_map(|peer| peer.refusal.as_ref());
         let duplicate = refusals.find(|refusal| refusal.kind == PeerRefusalKind::SameNode);
-        let unreachable: Vec<String> = unreachable.map(describe).collect();
         let is_bootstrapped = self.last > Index::ZERO || members.store(node).is_some();
+        let unreachable: Vec<String> = unreachable.map(|peer| describe(peer, !is_bootstrapped)).collect();
         if self.role == Role::Peer && is_bootstrapped && unreachable.len() * 2 < members.voters().len() {
             return None;
         }
@@ -161,7 +161,7 @@ impl Status {
                               different lists of members"
                 .to_owned(),
             (true, false) => format!(
-                "a majority of the voters must run and reach each other; start {}",
+                "a majority of the voters must run and reach each other; start {}, or recover the cluster if their disks are lost",
                 unreachable.join(", ")
             ),
             (true, true) if !self.connections.is_empty() && self.connections.iter().all(|peer| !peer.calls) => format!(
@@ -172,10 +172,12 @@ impl Status {
     }
 }
 
-/// Formats an unreachable peer.
-fn describe(peer: &PeerConnection) -> String {
+/// Formats an unreachable peer. The reason for a failed handshake is always included, and any other reason only if `is_verbose` is set.
+fn describe(peer: &PeerConnection, is_verbose: bool) -> String {
     let PeerConnection { peer, address, refusal, .. } = peer;
-    let why = refusal.as_ref().map(|refusal| format!(" ({})", refusal.reason)).unwrap_or_default();
+    let refusal =
+        refusal.as_ref().filter(|refusal| is_verbose || refusal.kind != PeerRefusalKind::OutOfReach);
+    let why = refusal.map(|refusal| format!(" ({})", refusal.reason)).unwrap_or_default();
     format!("node {peer} at {address}{why}")
 }
 
@@ -198,7 +200,7 @@ impl fmt::Display for Status {
 pub(crate) mod tests {
     use super::*;
 
-    fn status(reach: ConnectionState) -> Status {
+    pub(crate) fn status(reach: ConnectionState) -> Status {
         let connection = |peer, reach| PeerConnection {
             peer: NodeId(peer),
             address: format!("10.0.0.{peer}:7000").into(),
@@ -238,8 +240,10 @@ pub(crate) mod tests {
         let bootstrapped = Status { last: Index(7), ..status(ConnectionState::Closed) };
         assert!(
             why(&bootstrapped).contains("a majority")
-                && why(&bootstrapped).ends_with("start node 3 at 10.0.0.3:7000")
+                && why(&bootstrapped).contains("start node 3 at 10.0.0.3:7000, or recover the cluster")
         );
+        let firewalled = Status { last: Index(7), ..status(ConnectionState::Open) };
+        assert!(why(&firewalled).contains("none of them can connect to it; check its firewall"));
         let waits = Status { membership: Membership::default(), ..status(ConnectionState::Open) };
         assert!(why(&waits).contains("add it on a member"));
         let removed = Some(Removal { at: Index(9), told_by: None });

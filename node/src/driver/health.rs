@@ -105,7 +105,8 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         };
         let mut status = status_of(&self.replica, connections);
         status.connections.retain(|connection| status.membership.contains(connection.peer));
-        let report = self.replica.health_report(now, wall, &status, findings);
+        let mut report = self.replica.health_report(now, wall, &status, findings);
+        report.address = self.transport.advertised_address();
         (status, report)
     }
 }

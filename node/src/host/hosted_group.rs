@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use consensus_api::mutation::mutated;
-use consensus_api::{Engine, Generation, GroupId, Membership, Role, Time};
+use consensus_api::{Engine, Generation, GroupId, Membership, PeerConnection, Role, Time};
 use replica::{Activity, Replica, SHUT_DOWN};
 
 use crate::host::group_transport::GroupRegistration;
@@ -51,7 +51,7 @@ pub(crate) struct HostedGroup {
 
 impl HostedGroup {
     /// Returns the host's connections, which all its groups share.
-    pub(crate) fn host_connections(&self) -> Vec<consensus_api::PeerConnection> {
+    pub(crate) fn host_connections(&self) -> Vec<PeerConnection> {
         self.registration.transport.shared.with_transport(|transport| transport.peers()).unwrap_or_default()
     }
 

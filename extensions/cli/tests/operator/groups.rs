@@ -141,6 +141,8 @@ async fn group_option_affects_and_names_only_that_group() {
         let (_, members) = run_until(&endpoints, &format!("--group {group} members --json"), "votes").await;
         assert_eq!(members.matches(&format!("\"group\":{group}")).count(), count, "{members}");
     }
+    assert!(!run_until(&endpoints, "--group 8 status", "Node 3 has stopped").await.1.contains("remove 3"));
+    machines[2].listener.remove_group(8);
     // A remedy without `--group` would change group 0.
     run_until(&endpoints, "--group 8 status", "quorate --group 8 remove 3").await;
 }

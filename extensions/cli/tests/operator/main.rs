@@ -8,6 +8,7 @@ mod files;
 mod groups;
 mod json;
 mod listeners;
+mod problems;
 mod runbook;
 mod status;
 mod terminal;
@@ -114,8 +115,11 @@ async fn status_and_membership_commands_succeed() {
     let endpoints = endpoints(&nodes[..3]);
     let run = async |arguments: &str| quorate(&endpoints, arguments).await;
 
-    let (code, status) = run("status").await;
-    assert!(code == 0 && status.contains("leads in term") && status.contains("No problems."), "{status}");
+    let (code, status) = run_until(&endpoints, "status --check", "No problems.").await;
+    assert!(
+        code == 0 && status.contains("leads in term") && status.contains("Cluster name counters"),
+        "{status}"
+    );
     assert_eq!(status.matches("Cluster ID ").count(), 1, "{status}");
     let (code, json) = run("status --json").await;
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();
@@ -124,6 +128,7 @@ async fn status_and_membership_commands_succeed() {
 
     assert_eq!(run("add 4 127.0.0.1:7004").await, (0, "Node 4 is a member with a vote.\n".to_owned()));
     assert_eq!(run("transfer 4").await, (0, "Node 4 leads.\n".to_owned()));
+    run_until(&endpoints, "wait", "No problems.").await;
     assert_eq!(run("remove 1").await.0, 0);
     let (code, members) = run("members").await;
     assert!(code == 0 && members.contains("4     127.0.0.1:7004  yes"), "{members}");
@@ -131,8 +136,9 @@ async fn status_and_membership_commands_succeed() {
     let (code, prompt) = run("remove 2").await;
     assert!(
         code == 1
-            && prompt
-                .contains("2 of the 2 remaining voters answer: the next failure of one stops the cluster"),
+            && prompt.contains(
+                "2 of the 2 remaining voters are healthy: the next failure of one stops the cluster"
+            ),
         "{prompt}"
     );
     assert!(nodes[3].0.members().await.unwrap().contains(2.into()), "nothing was changed");

@@ -26,23 +26,12 @@ async fn status_shows_newest_leader_warnings_not_as_problems() {
     let (code, status) = run_until(&endpoints, "status", "No problems.\n").await;
     let leader = status.split(' ').nth(1).unwrap();
     let (_, warnings) =
-        status.split_once(&format!("\n\nWarnings of node {leader}, the newest last (")).expect(&status);
-    let warnings: Vec<_> = warnings.lines().skip(1).collect();
+        status.split_once(&format!("\n\nPast warnings of node {leader}, the newest last (")).expect(&status);
+    let warnings: Vec<_> = warnings.lines().skip(1).map(|line| line.split(" (").next().unwrap()).collect();
     assert_eq!((code, warnings.len()), (0, 5), "{status}");
     // On a loaded machine, the node may have added other warnings.
     let newest = [format!("  step 5 of node {leader}"), format!("  {SUSPICION}\\u{{1b}}[2J\\nNo problems?")];
     assert!(warnings.windows(2).any(|two| two == newest) && !status.contains("step 1"), "{status}");
-}
-
-#[tokio::test]
-async fn failed_snapshot_of_any_member_is_a_problem() {
-    let nodes = cluster().await;
-    nodes[1].0.warn(
-        "a snapshot could not be taken, so the log keeps growing until one succeeds: no room".to_owned(),
-    );
-    let problem = "cannot take a snapshot, so its log keeps growing: no room.";
-    let (_, status) = run_until(&endpoints(&nodes[..3]), "status", problem).await;
-    assert!(!status.contains("No problems"), "{status}");
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@ use std::fmt::Write;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Response, StatusCode, Uri};
 use quorate::ReadLevel;
+use quorate::health::ProblemKind;
 use quorate::runtime::Role;
 
 use crate::member::availability::has_leader;
@@ -36,10 +37,15 @@ pub(crate) async fn handle(member: &Member, method: Method, uri: Uri) -> Respons
 
 async fn health(member: &Member, is_local: bool) -> Response<String> {
     let level = if is_local { LOCAL } else { ReadLevel::Linearizable };
-    match member.read(level, |_| ()).await {
+    let mut result = member.read(level, |_| ()).await.map_err(|status| status.message().to_owned());
+    // A local check serves as a liveness probe, and a restart does not free space.
+    if !is_local && let Ok(report) = member.node().health_report().await {
+        result = report.problem(ProblemKind::DiskFull).map_or(result, |problem| Err(problem.to_string()));
+    }
+    match result {
         Ok(()) => json(StatusCode::OK, r#"{"health":"true","reason":""}"#.to_owned()),
-        Err(status) => {
-            let body = format!(r#"{{"health":"false","reason":{:?}}}"#, status.message());
+        Err(reason) => {
+            let body = format!(r#"{{"health":"false","reason":{reason:?}}}"#);
             json(StatusCode::SERVICE_UNAVAILABLE, body)
         }
     }
@@ -65,7 +71,7 @@ async fn check(member: &Member, checks: &[(&str, ReadLevel)], is_verbose: bool) 
     }
 }
 
-/// Renders the metrics under etcd's names, so that existing dashboards and alerts keep working.
+/// Renders the metrics under etcd's names, and the gauges of the health model.
 async fn metrics(member: &Member) -> Response<String> {
     let Ok(contents) = member.contents(LOCAL).await else {
         return text(StatusCode::SERVICE_UNAVAILABLE, "the member has stopped\n");
@@ -91,6 +97,14 @@ async fn metrics(member: &Member) -> Response<String> {
         all,
         "# TYPE etcd_server_version gauge\netcd_server_version{{server_version=\"{VERSION}\"}} 1"
     );
+    for gauge in member.node().health().await.gauges() {
+        let _ = writeln!(all, "# HELP {0} {1}\n# TYPE {0} gauge", gauge.name, gauge.help);
+        for (labels, value) in gauge.samples {
+            let labels: Vec<String> =
+                labels.iter().map(|(name, value)| format!("{name}=\"{value}\"")).collect();
+            let _ = writeln!(all, "{}{{{}}} {value}", gauge.name, labels.join(","));
+        }
+    }
     member.grpc_metrics().render(&mut all);
     text(StatusCode::OK, &all)
 }

@@ -4,6 +4,7 @@ use std::pin::Pin;
 
 use coordination::Revision;
 use futures::Stream;
+use quorate::health::Severity;
 use quorate::{NodeId, ReadLevel};
 use tonic::{Request, Response, Status, async_trait};
 
@@ -63,7 +64,11 @@ impl Maintenance for Member {
         let contents = self.contents(LOCAL).await?;
         let status = self.status().borrow().clone();
         let live_bytes = contents.live_bytes();
-        let errors = if has_leader(&status) { Vec::new() } else { vec!["etcdserver: no leader".to_owned()] };
+        let mut errors =
+            if has_leader(&status) { Vec::new() } else { vec!["etcdserver: no leader".to_owned()] };
+        // Tools treat any error as an unhealthy member, so warnings are omitted.
+        let problems = self.node().health_report().await.map(|report| report.problems).unwrap_or_default();
+        errors.extend(problems.iter().filter(|it| it.severity == Severity::Error).map(ToString::to_string));
         Ok(Response::new(StatusResponse {
             header: self.header(contents.revision()),
             version: VERSION.to_owned(),

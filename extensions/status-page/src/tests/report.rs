@@ -1,14 +1,14 @@
 //! Tests of the JSON report for various statuses.
 
-use consensus_api::{ConnectionState, Index, Membership, NodeId, Role, StoreId};
+use consensus_api::{ConnectionState, Index, Membership, NodeId, PeerRefusalKind, Role, StoreId};
 use node::{Status, StoreRefusal};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-use super::{connection, leader, leader_without_node_3, stopped, without_leader};
-use crate::StatusPageConfig;
+use super::{connection, leader, leader_without_node_3, progress, stopped, without_leader};
 use crate::report::Report;
 use crate::respond::Readiness;
+use crate::{StatusPageConfig, problems};
 
 fn to_json(status: &Status, readiness: Readiness, config: &StatusPageConfig) -> Value {
     serde_json::to_value(Report::new("orders".to_owned(), status, readiness, config)).unwrap()
@@ -24,6 +24,8 @@ fn report_has_documented_fields() {
         json!({
             "node": node, "address": address, "role": role, "connection": connection, "matched_index": 184_220, "lag_entries": 0,
             "unacknowledged_bytes": if connection == "own" { Value::Null } else { 0.into() }, "needs_snapshot": false, "page": null,
+            "responds": connection == "own", "version": null, "machine_version": null, "zone": null, "uptime_seconds": null,
+            "data_bytes": null, "free_bytes": null,
         })
     };
     let report = ready_report(&leader());
@@ -32,6 +34,7 @@ fn report_has_documented_fields() {
         "leader_placement": null,
         "ready": true, "read_latency_seconds": 0.00025, "last_index": 184_220, "commit_index": 184_220, "applied_index": 184_220,
         "snapshot_index": 100_000, "failures_tolerated": 1, "refresh_seconds": 1.0, "problems": [], "warnings": [],
+        "warning_times_ms": [], "checked_at_ms": report["checked_at_ms"].as_u64().unwrap(),
         "members": [
             member("1", "leader", "own", None), member("2", "follower", "open", Some("10.0.0.2:7000")),
             member("3", "follower", "open", Some("10.0.0.3:7000")),
@@ -58,8 +61,9 @@ fn problems_include_remedies() {
 
     let refused_stores = vec![StoreRefusal { node: NodeId(2), known: StoreId(1), found: StoreId(2) }];
     let report = ready_report(&Status { refused_stores, ..leader() });
+    assert_eq!(report["problems"][0]["kind"], "store_refused");
     assert_eq!(report["problems"][0]["remedies"][0]["command"], "node.remove(2)");
-    let slow = Status { applied: Index(leader().commit.0 - 20_000), ..leader() };
+    let slow = Status { applied: Index(leader().commit.0 - 30_000), ..leader() };
     assert!(ready_report(&slow)["problems"][0]["text"].as_str().unwrap().contains("20000 entries behind"));
 }
 
@@ -84,7 +88,8 @@ fn unavailable_node_reports_reason_once() {
 fn failures_tolerated_in_joint_consensus_counts_both_majorities() {
     let membership = Membership::new([1, 2, 3].map(NodeId), [1, 4, 5].map(NodeId), []).unwrap();
     let connections = [2, 3, 4].map(|peer| connection(peer, ConnectionState::Open, None)).to_vec();
-    let joint = Status { membership, connections, ..leader() };
+    let peers = [2, 3, 4].map(|peer| progress(peer, 184_220)).to_vec();
+    let joint = Status { membership, connections, peers, ..leader() };
     assert_eq!(ready_report(&joint)["failures_tolerated"], 0);
     let members = Membership::of_voters([NodeId(1)]).unwrap();
     let alone = Status { membership: members, connections: Vec::new(), ..leader() };
@@ -96,4 +101,20 @@ fn leaderless_engine_reports_no_leader() {
     let status = Status { role: Role::Peer, peers: Vec::new(), ..leader() };
     let report = ready_report(&status);
     assert_eq!((&report["leader"], &report["members"][1]["role"]), (&Value::Null, &json!("peer")));
+}
+
+#[test]
+fn member_that_refuses_a_duplicate_process_is_not_to_be_removed() {
+    let commands = |kind| {
+        let mut status = leader_without_node_3();
+        status.connections[1].refusal.as_mut().unwrap().kind = kind;
+        let problems = problems(&status, &Ok(Duration::ZERO), Some("quorate"));
+        problems
+            .into_iter()
+            .flat_map(|problem| problem.remedies)
+            .map(|remedy| remedy.command)
+            .collect::<Vec<_>>()
+    };
+    assert!(commands(PeerRefusalKind::OutOfReach).contains(&"quorate remove 3".to_owned()));
+    assert!(commands(PeerRefusalKind::SameNode).is_empty());
 }

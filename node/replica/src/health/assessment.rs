@@ -134,7 +134,7 @@ fn lag(member: &MemberHealth) -> Option<Condition> {
     if *lag_entries > 0 {
         return Some(Condition::warning(
             ProblemKind::ReplicationLag,
-            format!("node {node} lacks {lag_entries} committed entries"),
+            format!("node {node} lacks {lag_entries} of the committed entries"),
             "stop no other member until it has caught up. If the lag lasts, check its network and its disk",
         ));
     }
@@ -173,16 +173,15 @@ fn no_leader(health: &Health, broken: &Pairs) -> Option<Condition> {
         return error(own.why_no_leader.as_deref()?, "");
     }
     let voters = health.members.iter().filter(|member| health.is_voter(member.node));
-    let (running, absent): (Vec<_>, Vec<_>) = voters.partition(|member| is_running(health, member));
-    let [running, absent] =
-        [running, absent].map(|members| members.iter().map(|it| it.node).collect::<Vec<_>>());
+    let running: Vec<NodeId> = voters.clone().filter(|it| is_running(health, it)).map(|it| it.node).collect();
     if health.surplus(&running).is_none() {
         let cause = format!(
-            "a majority of the voters must run and reach each other, but {} cannot be reached",
-            node_list(&absent)
+            "a majority of the voters must run and reach each other, but {} of the {} voters cannot be reached",
+            voters.clone().count() - running.len(),
+            voters.count()
         );
         let remedy = "start the missing voters, or restore the network. If their disks are lost for good, recover the cluster from a \
-                      surviving member or from a backup";
+                      surviving member with `quorate recover`, or restore a backup";
         return error(&cause, remedy);
     }
     let reached = |node| {
@@ -207,7 +206,7 @@ fn no_leader(health: &Health, broken: &Pairs) -> Option<Condition> {
         );
     }
     let cause = format!(
-        "no voter can win an election: a majority is reachable only from {}, whose log lacks entries that other voters have",
+        "a majority is reachable only from {}, whose log lacks entries that other voters have. Raft cannot elect such a node",
         node_list(&candidates)
     );
     error(&cause, CHECK_NETWORK)

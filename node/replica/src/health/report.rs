@@ -41,6 +41,8 @@ pub struct MemberReport {
     pub applied: Index,
     /// The member's label `zone`.
     pub zone: Option<String>,
+    /// The address at which the member expects other members to reach it.
+    pub address: Option<String>,
     /// The address of the member's client listener.
     pub client_address: Option<String>,
     /// The usage of the log's disk, if the storage reports it.
@@ -108,6 +110,7 @@ impl MemberReport {
             commit: status.commit,
             applied: status.applied,
             zone: None,
+            address: None,
             client_address: None,
             disk: None,
             certificates: Vec::new(),

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::{Address, ConnectionState, Index, LogTime, NodeId, Time};
+use consensus_api::{Address, ConnectionState, Index, LogTime, NodeId, StoreId, Time};
 
 use crate::health::{Contact, Health, MemberHealth, MemberReport, assessment};
 use crate::status::Status;
@@ -26,6 +26,8 @@ pub(crate) struct Survey {
 pub(crate) struct KnownPeer {
     /// Whether the peer responds to health queries. `None` until it has sent its version on the current connection.
     pub(crate) supports_health: Option<bool>,
+    /// The store that the peer has last sent from, if the membership records another store.
+    pub(crate) other_store: Option<StoreId>,
     pub(crate) client_address: Option<String>,
     pub(crate) zone: Option<String>,
 }
@@ -90,7 +92,11 @@ impl Survey {
     fn member(&self, node: NodeId, status: &Status, peers: &KnownPeers, skew_max: Duration) -> MemberHealth {
         let report = self.reports.get(&node).map(|(report, _)| report);
         let connection = status.connections.iter().find(|connection| connection.peer == node);
-        let address = status.membership.address(node).or_else(|| Some(&connection?.address));
+        let address = status
+            .membership
+            .address(node)
+            .or_else(|| Some(&connection?.address))
+            .or_else(|| report?.address.as_deref());
         let address = address.filter(|address| !address.is_empty()).map(str::to_owned);
         let known = peers.get(&node).cloned().unwrap_or_default();
         let (client_address, zone) = report

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::health::{Findings, ProblemKind};
-use consensus_api::{Engine, LogTime, NodeId, Time};
+use consensus_api::{Engine, LogTime, NodeId, StoreId, Time};
 
 use crate::health::survey::{KnownPeers, Survey};
 use crate::health::tracker::ProblemTracker;
 use crate::health::{Health, MemberReport, local};
 use crate::message::peer_message::{NodeMessage, PeerMessage};
 use crate::replica::Replica;
-use crate::status::Status;
+use crate::status::{Status, StoreRefusal};
 
 /// Number of times that a survey asks a member that has not reached the target.
 const QUERIES_MAX: u32 = 20;
@@ -69,7 +69,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         status: &Status,
         mut findings: Findings,
     ) -> MemberReport {
-        let (cx, log) = (&self.cx, &self.log);
+        let (cx, log, status) = (&self.cx, &self.log, &self.with_other_stores(status.clone()));
         let mut report = MemberReport::from_status(status, wall);
         report.cluster_id = cx.origin.get().map(|origin| origin.id);
         report.version = Some(env!("CARGO_PKG_VERSION").to_owned());
@@ -152,15 +152,46 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 }
 
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Records whether `peer` responds to health queries. `None` means that the peer may restart with another release.
-    pub(super) fn set_supports_health(&mut self, peer: NodeId, supports_health: Option<bool>) {
+    /// Adds the members that have only sent handshakes from another store, as a member with a wiped disk does.
+    fn with_other_stores(&self, mut status: Status) -> Status {
+        let peers = self.health.iter().flat_map(|checks| &checks.peers);
+        let refusals = peers.filter_map(|(node, peer)| {
+            let refusal = StoreRefusal {
+                node: *node,
+                known: status.membership.store(*node)?,
+                found: peer.other_store?,
+            };
+            (refusal.known != refusal.found).then_some(refusal)
+        });
+        status.refused_stores.extend(refusals.collect::<Vec<_>>());
+        status
+    }
+
+    /// Records the store that `peer` has sent a handshake from.
+    pub(super) fn record_handshake_store(&mut self, peer: NodeId, store: StoreId) {
+        if self.cx.health_enabled_at.is_some()
+            && self.engine.membership().store(peer).is_some_and(|known| known != store)
+        {
+            self.health.get_or_insert_default().peers.entry(peer).or_default().other_store = Some(store);
+        }
+    }
+
+    /// Forgets what may change when `peer` restarts.
+    pub(super) fn forget_health_peer(&mut self, peer: NodeId) {
+        if let Some(known) = self.health.as_mut().and_then(|checks| checks.peers.get_mut(&peer)) {
+            (known.supports_health, known.other_store) = (None, None);
+        }
+    }
+
+    /// Records whether `peer` responds to health queries.
+    pub(super) fn set_supports_health(&mut self, peer: NodeId, supports_health: bool) {
         // A replica that has never run a check asks again when it needs to know.
         let Some(checks) = self.health.as_mut().filter(|_| self.engine.membership().contains(peer)) else {
             return;
         };
-        let before =
-            mem::replace(&mut checks.peers.entry(peer).or_default().supports_health, supports_health);
-        if before != supports_health {
+        let known = checks.peers.entry(peer).or_default();
+        known.other_store = None;
+        if known.supports_health.replace(supports_health) != Some(supports_health) {
             checks.query_at = self.cx.now;
         }
     }
@@ -179,6 +210,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         match MemberReport::decode(bytes) {
             Ok(report) if report.node == from => {
                 let peer = checks.peers.entry(from).or_default();
+                peer.other_store = None;
                 (peer.client_address, peer.zone) = (report.client_address.clone(), report.zone.clone());
                 survey.record(report, self.cx.now, self.cx.wall);
                 checks.has_new_report = true;

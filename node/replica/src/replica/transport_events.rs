@@ -47,7 +47,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 self.requests.forwarding.set_unreachable(peer, &self.cx);
                 self.members.versions.peer_unreachable(now, peer);
                 self.members.peers.records.peer_unreachable(peer);
-                self.set_supports_health(peer, None);
+                self.forget_health_peer(peer);
                 self.step(Event::Unreachable(peer));
             }
             TransportEvent::Down(peer) => self.record_down(now, peer),
@@ -83,6 +83,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let (effective, cx) = (self.engine.membership(), &mut self.cx);
         match message {
             PeerMessage::StoreQuery | PeerMessage::Hello | PeerMessage::StoreVerdict { .. } => {
+                self.record_handshake_store(from, store);
                 match Hello::decode(attachment) {
                     Ok(hello) => self.handle_handshake_message(from, store, &message, hello),
                     Err(_) => {
@@ -232,7 +233,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             PeerMessage::Version { version, asks, schema, supports_placement, supports_health } => {
                 self.placement.iter_mut().for_each(|it| it.version_received(from, supports_placement));
                 self.members.version_received(from, version, schema, asks, cx);
-                self.set_supports_health(from, Some(supports_health));
+                self.set_supports_health(from, supports_health);
             }
             PeerMessage::HealthQuery { survey } => self.health_query_received(from, survey),
             PeerMessage::HealthReport { survey } => {

@@ -62,9 +62,9 @@ fn golden() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
                 asks: true,
                 schema: 0,
                 supports_placement: true,
-                supports_health: false,
+                supports_health: true,
             },
-            "0b 76657273696f6e206f66206e6f64653a 02 01000000 02000000 01010000 00000000",
+            "0b 76657273696f6e206f66206e6f64653a 02 01000000 02000000 01010100 00000000",
         ),
         (
             PeerMessage::StateChecksum(checksum),
@@ -73,6 +73,8 @@ fn golden() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
     ];
     let member_messages = [
         (PeerMessage::MembersWanted, "10"),
+        (PeerMessage::HealthQuery { survey: 7 }, "17 0700000000000000"),
+        (PeerMessage::HealthReport { survey: 7 }, "18 0700000000000000"),
         (PeerMessage::Members(Membership::default()), "11 01 00000000 00000000 00000000 00000000"),
         (PeerMessage::PayloadSchema(PayloadSchema::of::<u8>()), "12 01 01 01 06"),
     ];
