@@ -144,7 +144,7 @@ async fn star_around_stale_follower_serves_or_says_why_not() {
         assert_eq!(writable, [0; 0]);
         let health = cluster.nodes[1].health().await;
         let cause =
-            format!("a majority is reachable only from node {}, whose log lacks entries", cluster.id(1));
+            format!("majority is reachable only from node {}, whose log lacks entries", cluster.id(1));
         assert!(health.problems[0].cause.contains(&cause), "{:?}", health.problems);
     } else {
         assert_eq!(writable, if has_leader() { vec![1, 2, 3, 4] } else { vec![1] });
