@@ -21,6 +21,7 @@
 //! | operations | |
 //! |---|---|
 //! | [Deployment](deployment) | what must be right before production |
+//! | [Rotation](rotation) | replacing secrets, passwords and certificates without downtime |
 //! | [Configuration](configuration) | every option: its default, its range, and when to change it |
 //! | [An operator's day](operating) | first start, a new machine, a dead one, backup, upgrade, restore |
 //! | [Membership](membership) | adding, replacing, moving and removing nodes |
@@ -74,6 +75,7 @@ pages! {
     etcd "etcd",
     comparison "comparison",
     deployment "deployment",
+    rotation "rotation",
     discovery "discovery",
     configuration "configuration",
     operating "operating",

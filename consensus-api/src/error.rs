@@ -176,6 +176,9 @@ pub enum Error {
 /// The prefix of the cause of an [`Error::Stopped`] when no member was reached.
 const UNREACHABLE: &str = "no member answers at ";
 
+/// The prefix of the cause of an [`Error::Stopped`] when a connection was opened, but its handshake failed.
+const HANDSHAKE: &str = "the handshake with ";
+
 /// The prefix of the reason of an [`Error::OutcomeUnknown`] when only the response is lost.
 const APPLIED: &str = "the command was applied, but ";
 
@@ -210,9 +213,22 @@ impl Error {
         Self::Stopped { cause: format!("{UNREACHABLE}{address}: {problem}").into() }
     }
 
+    /// Creates the error for a request that was not sent because the handshake with `address` failed, for example because of a wrong secret.
+    /// The error counts as [unreachable](Self::is_unreachable). For authors of clients.
+    #[must_use]
+    pub fn handshake_failed(address: &str, problem: &str) -> Self {
+        Self::Stopped { cause: format!("{HANDSHAKE}{address} failed: {problem}").into() }
+    }
+
+    /// Returns whether this error is [unreachable](Self::is_unreachable) although a process accepted the connection.
+    pub fn is_handshake_failure(&self) -> bool {
+        matches!(self, Self::Stopped { cause } if cause.starts_with(HANDSHAKE))
+    }
+
     /// Returns whether this is a [`Stopped`](Self::Stopped) error because no member was reachable, and not because a node has stopped.
     pub fn is_unreachable(&self) -> bool {
         matches!(self, Self::Stopped { cause } if cause.starts_with(UNREACHABLE))
+            || self.is_handshake_failure()
     }
 }
 

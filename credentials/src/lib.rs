@@ -2,7 +2,9 @@
 //!
 //! * [`Secret`]: a shared secret for mutual challenge-response authentication. Each side sends a MAC over both sides' first messages
 //!   ([`Key::proof`]). Each message holds a fresh nonce, so a proof cannot be replayed. The secret is never sent, logged or displayed.
-//! * `pem` and `tls` (feature `tls`): parsing of certificates and private keys, and TLS configurations.
+//!   A secret can be reloaded, and its file may hold further accepted secrets ([`secret_list`]).
+//! * `pem` and `tls` (feature `tls`): parsing of certificates and private keys, checks of their validity, and TLS configurations.
+//! * [`RefusalLog`] and [`LogThrottle`]: rate-limited log lines about refused handshakes.
 //! * [`Incoming`] and [`Dialer`]: the sources of accepted and of dialled connections. Both yield a [`ByteStream`], which is a connection
 //!   of any type. A TCP listener and [`TcpDialer`] are the defaults.
 //! * [`Socket`]: a connection with or without TLS.
@@ -13,26 +15,44 @@
 //!
 //! # fn main() -> Result<(), consensus_api::TransportError> {
 //! let (caller, called) = (Secret::new([7; 32])?, Secret::new([7; 32])?);
-//! let proof = caller.key(false).proof(Side::Caller, b"hello 1", b"hello 2");
-//! assert!(called.proven(&proof, b"hello 1", b"hello 2").is_some());
+//! let proof = caller.proving_key(false).proof(Side::Caller, b"hello 1", b"hello 2");
+//! assert!(called.verify(&proof, b"hello 1", b"hello 2").is_some());
 //! # Ok(()) }
 //! ```
 
+#[cfg(feature = "tls")]
+mod audit;
+#[cfg(all(test, feature = "tls"))]
+#[allow(dead_code, unreachable_pub, reason = "shared with other crates")]
+#[path = "../../tests/support/authority.rs"]
+mod authority;
 mod byte_stream;
+mod compat;
 mod dialer;
 mod incoming;
+mod log_throttle;
 #[cfg(feature = "tls")]
 pub mod pem;
+mod printable;
+mod refusal_log;
 mod resolver;
 pub mod saved;
 mod secret;
+pub mod secret_list;
 mod socket;
 #[cfg(feature = "tls")]
 pub mod tls;
+#[cfg(feature = "tls")]
+mod tls_failure;
+#[cfg(feature = "tls")]
+mod x509;
 
 pub use byte_stream::ByteStream;
 pub use dialer::{Dialer, SharedDialer, TcpDialer};
 pub use incoming::{Incoming, IncomingSender};
+pub use log_throttle::LogThrottle;
+pub use printable::printable;
+pub use refusal_log::RefusalLog;
 pub use resolver::{Resolver, SystemResolver};
 pub use secret::{Key, PROOF_BYTES, Secret, Side};
 pub use socket::{Reader, Socket, Writer};

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 /// The byte order mark that editors on Windows put before UTF-8.
-const UTF_8_BOM: &[u8] = &[0xef, 0xbb, 0xbf];
+pub(crate) const UTF_8_BOM: &[u8] = &[0xef, 0xbb, 0xbf];
 
 /// Decodes the contents of a file as UTF-8 or UTF-16, without the byte order mark. Returns `None` for binary data.
 pub fn text(bytes: &[u8]) -> Option<Cow<'_, str>> {

@@ -1,19 +1,22 @@
 //! [`Secret`]: the shared secret of a cluster's members.
 
 use std::fmt;
-use std::path::Path;
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use consensus_api::TransportError;
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
 
-use crate::saved;
+use crate::printable::printable;
+use crate::{saved, secret_list};
 
 /// Minimum length of a secret. A shorter secret could be brute-forced from a recorded handshake.
 const SECRET_BYTES_MIN: usize = 16;
 /// Maximum length of a secret. A longer secret is probably the wrong file.
 const SECRET_BYTES_MAX: usize = 4096;
+/// Maximum number of further accepted secrets. Each adds to the cost of refusing a handshake or a datagram.
+const FURTHER_SECRETS_MAX: usize = 7;
 /// Length of an HMAC key. Shorter secrets are padded with zeros, and longer secrets are hashed, as in RFC 2104.
 const KEY_BYTES: usize = 64;
 /// Length of a derived key.
@@ -28,11 +31,35 @@ pub const PROOF_BYTES: usize = 32;
 ///
 /// A secret does not protect against an attacker who can modify connections: nothing is encrypted, and nothing after the handshake is
 /// authenticated. Where that matters, use TLS (feature `tls`).
+///
+/// # Rotation
+///
+/// A process proves its current secret, and accepts proofs of further secrets too. In a file, each further secret begins with `accept:`:
+///
+/// ```text
+/// 6b0f3c...
+/// accept: 9d41e7...
+/// ```
+///
+/// Clones share the secrets: keep a clone to [`reload`](Self::reload) them. First let all processes accept the new secret, then make it
+/// the current secret everywhere, and then remove the old secret.
 #[derive(Clone)]
-pub struct Secret {
-    key: Key,
-    /// The key that earlier versions derive from the raw bytes of a file in UTF-16 or with a byte order mark. Proofs with this key are valid too.
-    legacy_key: Option<Key>,
+pub struct Secret(Arc<Shared>);
+
+struct Shared {
+    file: Option<PathBuf>,
+    keys: Mutex<Keys>,
+    /// The keys before the first reload, for the methods in `compat`.
+    initial_keys: Keys,
+}
+
+/// The keys of a [`Secret`] between 2 reloads.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Keys {
+    current: Key,
+    further: Vec<Key>,
+    /// The key that earlier versions derive from the raw bytes of the whole file, if it differs. Proofs with this key are valid too.
+    legacy: Option<Key>,
 }
 
 /// The HMAC key of a proof.
@@ -54,48 +81,70 @@ impl Secret {
     /// # Errors
     /// If the secret is too short or too long.
     pub fn new(bytes: impl AsRef<[u8]>) -> Result<Self, TransportError> {
-        Ok(Self { key: Key::new(bytes.as_ref())?, legacy_key: None })
+        Ok(Self::with_keys(None, Keys::new(bytes.as_ref(), &[])?))
     }
 
-    /// Reads a secret from a file. Leading and trailing white space and the file's text encoding do not matter.
+    /// Reads the current secret and any [further secrets](Self#rotation) from a file. Leading and trailing white space and the file's text
+    /// encoding do not matter.
     ///
     /// # Errors
     /// If the file cannot be read or holds no secret.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, TransportError> {
-        let bytes = std::fs::read(path.as_ref());
-        let path = path.as_ref().display();
-        let bytes = bytes.map_err(|error| {
-            TransportError(format!(
-                "cannot read the shared secret from {path}: {error}; correct its path or its rights"
-            ))
-        })?;
-        Self::from_file_content(&bytes).map_err(|error| TransportError(format!("{path}: {error}")))
+        let (keys, warning) = Keys::read(path.as_ref())?;
+        warning.inspect(|warning| tracing::warn!("{warning}"));
+        Ok(Self::with_keys(Some(path.as_ref().to_owned()), keys))
     }
 
-    fn from_file_content(bytes: &[u8]) -> Result<Self, TransportError> {
-        let legacy_key = Key::new(bytes.trim_ascii());
-        // A binary file is a valid secret too.
-        let text = saved::text(bytes).map(|text| Key::new(text.trim_ascii().as_bytes()));
-        match (text, legacy_key) {
-            (Some(Ok(key)), legacy_key) => {
-                Ok(Self { legacy_key: legacy_key.ok().filter(|legacy_key| *legacy_key != key), key })
-            }
-            (_, legacy_key) => Ok(Self { key: legacy_key?, legacy_key: None }),
-        }
+    fn with_keys(file: Option<PathBuf>, keys: Keys) -> Self {
+        Self(Arc::new(Shared { file, initial_keys: keys.clone(), keys: Mutex::new(keys) }))
+    }
+
+    /// Reads the file again. New connections use the new secrets; established connections stay open.
+    ///
+    /// # Errors
+    /// If the file is invalid or the secret came from memory; nothing changes then.
+    pub fn reload(&self) -> Result<(), TransportError> {
+        let in_memory = || TransportError("the secret came from memory; replace it from there".to_owned());
+        let (keys, warning) = Keys::read(self.0.file.as_ref().ok_or_else(in_memory)?)?;
+        let previous = std::mem::replace(&mut *self.keys(), keys.clone());
+        warning.filter(|_| previous != keys).inspect(|warning| tracing::warn!("{warning}"));
+        Ok(())
+    }
+
+    /// Replaces the current secret and the further accepted secrets from memory, like [`reload`](Self::reload).
+    ///
+    /// # Errors
+    /// If a secret is too short or too long, or there are more than 7 further secrets; nothing changes then.
+    pub fn replace(&self, current: &[u8], further: &[&[u8]]) -> Result<(), TransportError> {
+        *self.keys() = Keys::new(current, further)?;
+        Ok(())
+    }
+
+    /// Returns the number of accepted secrets, including the current secret.
+    pub fn accepted_count(&self) -> usize {
+        1 + self.keys().further.len()
     }
 
     /// Returns the key for a proof. `refused` states that the peer has rejected a proof. In that case, returns the key that earlier versions
     /// derive from the same file, if that key differs.
-    pub fn key(&self, refused: bool) -> &Key {
-        self.legacy_key.as_ref().filter(|_| refused).unwrap_or(&self.key)
+    pub fn proving_key(&self, refused: bool) -> Key {
+        self.keys().proving(refused).clone()
     }
 
-    /// Derives a key for another purpose, such as encryption. The result reveals nothing about the secret or the keys for other purposes.
+    /// Verifies the dialling side's proof against all accepted secrets. Returns the matching key, or `None` if the proof is invalid.
+    pub fn verify(&self, proof: &[u8], caller_hello: &[u8], called_hello: &[u8]) -> Option<Key> {
+        self.keys().verify(proof, caller_hello, called_hello).cloned()
+    }
+
+    /// Derives a key for another purpose, such as encryption, from the current secret. The result reveals nothing about the secret or the keys
+    /// for other purposes.
     pub fn derive(&self, purpose: &str) -> [u8; DERIVED_BYTES] {
-        let mut mac = Hmac::<Sha256>::new(&(*self.key.0).into());
-        mac.update(b"quorate key for ");
-        mac.update(purpose.as_bytes());
-        mac.finalize().into_bytes().into()
+        self.keys().current.derive(purpose)
+    }
+
+    /// Derives a key like [`derive`](Self::derive) from each accepted secret, beginning with the current secret.
+    pub fn derive_accepted(&self, purpose: &str) -> Vec<[u8; DERIVED_BYTES]> {
+        self.keys().accepted().map(|key| key.derive(purpose)).collect()
     }
 
     /// Returns a publicly known key for `purpose`, for use where no secret is configured.
@@ -103,10 +152,80 @@ impl Secret {
         Sha256::digest(purpose).into()
     }
 
-    /// Verifies the dialling side's proof. Returns the matching key, or `None` if the proof is invalid.
-    pub fn proven(&self, proof: &[u8], caller_hello: &[u8], called_hello: &[u8]) -> Option<&Key> {
-        let mut keys = [&self.key].into_iter().chain(&self.legacy_key);
-        keys.find(|key| key.is_proof(proof, Side::Caller, caller_hello, called_hello))
+    pub(crate) fn initial_keys(&self) -> &Keys {
+        &self.0.initial_keys
+    }
+
+    fn keys(&self) -> MutexGuard<'_, Keys> {
+        // A panic cannot leave the keys half-changed, so poisoning is ignored.
+        self.0.keys.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Keys {
+    fn new(current: &[u8], further: &[&[u8]]) -> Result<Self, TransportError> {
+        if further.len() > FURTHER_SECRETS_MAX {
+            return Err(TransportError(format!(
+                "there are {} further secrets, at most {FURTHER_SECRETS_MAX} are taken; remove the oldest",
+                further.len()
+            )));
+        }
+        let numbered = |(number, secret): (usize, &&[u8])| {
+            Key::new(secret).map_err(|error| TransportError(format!("further secret {number}: {error}")))
+        };
+        let current = Key::new(current)?;
+        Ok(Self {
+            current,
+            further: (1..).zip(further).map(numbered).collect::<Result<_, _>>()?,
+            legacy: None,
+        })
+    }
+
+    /// Reads a file. Also returns a warning if the file looks like a mistyped list.
+    fn read(path: &Path) -> Result<(Self, Option<String>), TransportError> {
+        let name = printable(&path.to_string_lossy());
+        let bytes = std::fs::read(path).map_err(|error| {
+            TransportError(format!(
+                "cannot read the shared secret from {name}: {error}; correct its path or its rights"
+            ))
+        })?;
+        let (keys, mistake) =
+            Self::parse(&bytes).map_err(|error| TransportError(format!("{name}: {error}")))?;
+        Ok((keys, mistake.map(|mistake| format!("{name}: {mistake}"))))
+    }
+
+    fn parse(bytes: &[u8]) -> Result<(Self, Option<&'static str>), TransportError> {
+        let parse_list = |content: &[u8]| {
+            let (current, mut further) = secret_list::split(content);
+            for secret in &mut further {
+                // A secret that was copied from a file of its own may have that file's byte order mark.
+                let trimmed = secret.trim_ascii();
+                *secret = trimmed.strip_prefix(saved::UTF_8_BOM).unwrap_or(trimmed).trim_ascii();
+            }
+            Ok((Self::new(current.trim_ascii(), &further)?, secret_list::suspected_mistake(current)))
+        };
+        // A binary file is a valid secret too.
+        let (keys, mistake) = match saved::text(bytes) {
+            Some(text) if secret_list::split(text.as_bytes()).1.is_empty() => {
+                parse_list(text.as_bytes()).or_else(|_: TransportError| parse_list(bytes))?
+            }
+            Some(list) => parse_list(list.as_bytes())?,
+            None => parse_list(bytes)?,
+        };
+        let legacy = Key::new(bytes.trim_ascii()).ok().filter(|legacy| *legacy != keys.current);
+        Ok((Self { legacy, ..keys }, mistake))
+    }
+
+    fn accepted(&self) -> impl Iterator<Item = &Key> {
+        [&self.current].into_iter().chain(&self.further).chain(&self.legacy)
+    }
+
+    pub(crate) fn proving(&self, refused: bool) -> &Key {
+        self.legacy.as_ref().filter(|_| refused).unwrap_or(&self.current)
+    }
+
+    pub(crate) fn verify(&self, proof: &[u8], caller_hello: &[u8], called_hello: &[u8]) -> Option<&Key> {
+        self.accepted().find(|key| key.is_proof(proof, Side::Caller, caller_hello, called_hello))
     }
 }
 
@@ -139,6 +258,13 @@ impl Key {
     /// Verifies the proof of `side` in constant time.
     pub fn is_proof(&self, proof: &[u8], side: Side, caller_hello: &[u8], called_hello: &[u8]) -> bool {
         self.mac(side, caller_hello, called_hello).verify_slice(proof).is_ok()
+    }
+
+    fn derive(&self, purpose: &str) -> [u8; DERIVED_BYTES] {
+        let mut mac = Hmac::<Sha256>::new(&(*self.0).into());
+        mac.update(b"quorate key for ");
+        mac.update(purpose.as_bytes());
+        mac.finalize().into_bytes().into()
     }
 
     fn mac(&self, side: Side, caller_hello: &[u8], called_hello: &[u8]) -> Hmac<Sha256> {
@@ -231,15 +357,57 @@ mod tests {
         assert_eq!(shown, "Secret(..) Key(..)");
     }
 
+    fn accepts(called: &Secret, caller: &[u8]) -> bool {
+        called.verify(&Key::new(caller).unwrap().proof(Side::Caller, b"a", b"b"), b"a", b"b").is_some()
+    }
+
+    #[test]
+    fn reload_changes_all_clones_unless_file_is_invalid() {
+        let (old, new) = ("0123456789abcdef", "fedcba9876543210");
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, old).unwrap();
+        let secret = Secret::from_file(&file).unwrap();
+        let reload = |content: &str| {
+            std::fs::write(&file, content).unwrap();
+            secret.clone().reload()
+        };
+        for (content, current, accepted) in [
+            (format!("{old}\naccept: {new}\n"), old, [true, true]),
+            (format!("{new}\naccept: {old}\n"), new, [true, true]),
+            (format!("{new}\n"), new, [false, true]),
+        ] {
+            reload(&content).unwrap();
+            assert_eq!(secret.proving_key(false), Key::new(current.as_bytes()).unwrap());
+            assert_eq!([old, new].map(|caller| accepts(&secret, caller.as_bytes())), accepted);
+        }
+        let error = reload(&format!("{old}\naccept: short")).unwrap_err().0;
+        assert!(error.contains("further secret 1: the shared secret has 5 bytes"), "{error}");
+        assert!(reload(&[old; 9].join("\naccept: ")).unwrap_err().0.contains("at most 7"));
+        assert!(accepts(&secret, new.as_bytes()) && !accepts(&secret, old.as_bytes()));
+    }
+
+    /// `openssl rand -base64 96` writes a secret of several lines.
+    #[test]
+    fn secret_of_several_lines_stays_single_and_can_be_rotated() {
+        let lines = "0123456789abcdef\nfedcba9876543210";
+        let parsed = |content: &[u8]| Secret::with_keys(None, Keys::parse(content).unwrap().0);
+        let single = parsed(lines.as_bytes());
+        assert!(accepts(&single, lines.as_bytes()) && !accepts(&single, b"0123456789abcdef"));
+        for saved in encodings(&format!("the newest secret\r\naccept: {lines}\r\n")) {
+            assert!(accepts(&parsed(&saved), lines.as_bytes()), "{saved:?}");
+            assert!(accepts(&parsed(&saved), saved.trim_ascii()), "earlier versions use the whole file");
+        }
+    }
+
     #[test]
     fn secret_file_in_any_encoding_gives_same_key() {
         let expected = Key::new(b"0123456789abcdef").unwrap();
         for saved in encodings("0123456789abcdef\r\n") {
-            assert_eq!(Secret::from_file_content(&saved).unwrap().key, expected, "{saved:?}");
+            assert_eq!(Keys::parse(&saved).unwrap().0.current, expected, "{saved:?}");
         }
         let random = [0xff; 32];
         assert_eq!(
-            Secret::from_file_content(&random).unwrap().key,
+            Keys::parse(&random).unwrap().0.current,
             Key::new(&random).unwrap(),
             "a binary secret is valid"
         );
@@ -247,7 +415,7 @@ mod tests {
         std::fs::write(&file, "0123456789abcdef\n").unwrap();
         let from_file = Secret::from_file(&file).unwrap();
         std::fs::remove_file(&file).unwrap();
-        assert_eq!(from_file.key, expected);
+        assert_eq!(from_file.proving_key(false), expected);
         assert!(Secret::from_file(&file).unwrap_err().to_string().contains("cannot read the shared secret"));
     }
 }

@@ -16,7 +16,10 @@ use tokio_rustls::rustls::server::{NoServerSessionStorage, WebPkiClientVerifier}
 use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{ClientConfig, Error, RootCertStore, ServerConfig};
 
+pub use crate::audit::{CertificateAudit, CertificateUsage};
 use crate::pem;
+pub use crate::tls_failure::{remedy_for_alert, remedy_for_certificate};
+pub use crate::x509::common_name;
 
 /// The source of a certificate or a key in PEM or DER format.
 #[derive(Clone)]
@@ -95,6 +98,10 @@ impl Certificate {
     /// Returns the end-entity certificate.
     pub fn leaf(&self) -> CertificateDer<'static> {
         self.chain[0].clone()
+    }
+
+    pub(crate) fn chain(&self) -> &[CertificateDer<'static>] {
+        &self.chain
     }
 
     fn key_mismatch(&self, error: &Error) -> TransportError {
@@ -181,7 +188,7 @@ pub fn caller(
     Ok(Arc::new(config))
 }
 
-fn provider() -> Arc<CryptoProvider> {
+pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(default_provider())
 }
 

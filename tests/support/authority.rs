@@ -1,4 +1,4 @@
-//! [`Authority`]: a certificate authority for TLS tests. The tests of the client and of the TCP transport include this file by `#[path]`.
+//! [`Authority`]: a certificate authority for TLS tests. The tests of the lower crates include this file by `#[path]`.
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 
@@ -15,7 +15,13 @@ impl Default for Authority {
 impl Authority {
     /// Creates an authority with this common name.
     pub fn named(name: &str) -> Self {
+        Self::with(name, |_| ())
+    }
+
+    /// Creates an authority with this common name. `adjust` changes the parameters before signing.
+    pub fn with(name: &str, adjust: impl FnOnce(&mut CertificateParams)) -> Self {
         let mut params = CertificateParams::default();
+        adjust(&mut params);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.distinguished_name.push(DnType::CommonName, name);
         Self(CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key")).expect("an authority"))

@@ -19,6 +19,11 @@ pub fn log_tool() -> PathBuf {
     prebuilt("quorate-log").unwrap_or_else(|| build(&selection))
 }
 
+/// Returns the path of `quorate`, the operators' program.
+pub fn operator_tool() -> PathBuf {
+    prebuilt("quorate").unwrap_or_else(|| build(&["--package", "quorate-cli", "--bin", "quorate"]))
+}
+
 /// `cargo xtask` builds all programs before the tests, and names their directory in `QUORATE_PROGRAMS`.
 fn prebuilt(path: &str) -> Option<PathBuf> {
     env::var_os("QUORATE_PROGRAMS").map(|directory| PathBuf::from(directory).join(path))

@@ -40,7 +40,7 @@ const ALLOWED: [(&str, &[&str], &[&str]); 18] = [
         &["quorate", "quorate-storage-file", "quorate-testkit"],
     ),
     ("quorate-load", &[], &[]),
-    ("quorate-status-page", &["quorate-consensus-api", "quorate-node"], &[]),
+    ("quorate-status-page", &["quorate-consensus-api", "quorate-credentials", "quorate-node"], &[]),
     ("quorate-testkit", &["quorate-consensus-api", "quorate-node"], &[]),
     (
         "quorate",

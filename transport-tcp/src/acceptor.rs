@@ -21,6 +21,8 @@ use crate::registry::Registry;
 
 /// The first bytes of a TLS connection.
 const TLS_PREFIX: [u8; 2] = [0x16, 0x03];
+/// The first bytes of a connection of a client.
+const CLIENT_PREFIX: [u8; 2] = *b"qr";
 
 /// An inbound connection whose handshake succeeded.
 type InboundConnection = (Socket<ByteStream>, Handshake, Arc<PeerProcess>);
@@ -151,12 +153,16 @@ fn log_refusal(registry: &Registry, address: Caller, close_reason: &CloseReason)
             let reason = format!(
                 "a connection from {address} uses TLS, and node {me} was given none; use TLS on all nodes or on none"
             );
-            registry.report_unidentified_refusal(address, "encryption", reason);
+            registry.report_unidentified_refusal(address, "encryption", &reason);
+        }
+        CloseReason::Frame(FrameError::Magic { first: CLIENT_PREFIX }) => {
+            let reason = "a client dialled the members' port; give it the address of the client port";
+            registry.log_dropped_connection(address, "client", &reason);
         }
         #[cfg(feature = "tls")]
         CloseReason::Tls { error } => match crate::tls::failure_message(error, me, address) {
             Some(failure_message) => {
-                registry.report_unidentified_refusal(address, "certificate", failure_message);
+                registry.report_unidentified_refusal(address, "certificate", &failure_message);
             }
             None => registry.log_dropped_connection(address, close_reason.name(), close_reason),
         },

@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
 /// The remote address of an inbound connection, for messages to the operator. Only TCP connections always have an address.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Caller(pub(crate) Option<SocketAddr>);
 
 impl Caller {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use consensus_api::{Frame, Lane, NodeId, TransportEvent};
-use credentials::{ByteStream, Dialer as _, SharedDialer, Socket};
+use credentials::{ByteStream, Dialer as _, SharedDialer, Socket, printable};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -208,8 +208,9 @@ impl Dialer {
         let mut socket =
             security.connect(stream, identity, self.peer, self.streams.server_name(name)).await?;
         let refused = self.secret_refused.load(Ordering::Relaxed);
-        let key = security.secret.as_ref().map(|secret| secret.key(refused));
-        let handshake = Handshake::connect(&mut socket, &self.registry, self.peer, self.purpose, key).await;
+        let key = security.secret.as_ref().map(|secret| secret.proving_key(refused));
+        let handshake =
+            Handshake::connect(&mut socket, &self.registry, self.peer, self.purpose, key.as_ref()).await;
         match handshake {
             Ok(handshake) => Ok((socket, handshake)),
             Err(close_reason) => {
@@ -226,7 +227,7 @@ impl Dialer {
         self.registry.clear_refusal(self.peer);
         self.outbox.open(handshake.agreement.frame_bytes_max);
         if self.purpose == Purpose::Consensus {
-            let (peer, address) = (self.peer, self.addresses.address());
+            let (peer, address) = (self.peer, printable(&self.addresses.address()));
             if let Some(away) = self.addresses.end_outage() {
                 info!(%peer, %address, ?away, "reconnected");
             } else {
@@ -246,7 +247,7 @@ impl Dialer {
             CloseReason::RefusedByPeer { code, reason } => self.registry.record_refusal(peer, *code, reason),
             _ => {}
         }
-        let address = self.addresses.all();
+        let address = printable(&self.addresses.all());
         if self.purpose == Purpose::Bulk {
             // The peer itself may be up. Its engine will request the lost frames again.
             debug!(%peer, address, reason = %close_reason, "bulk connection lost");

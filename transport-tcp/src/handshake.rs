@@ -99,7 +99,13 @@ impl Handshake {
         let (me, peer) = (registry.identity.node, peer_hello.from);
         registry.security.check_caller(peer_io.socket, &registry.identity, peer)?;
         let local_hello = registry.hello(peer, peer_hello.purpose)?;
-        let agreement = registry.admit(peer_hello, &local_hello)?;
+        let agreement = registry.admit(peer_hello, &local_hello).map_err(|refusal| match refusal {
+            Refusal::SameNode { node } => {
+                let called = Caller(peer_io.socket.get_ref().as_tcp().and_then(|tcp| tcp.local_addr().ok()));
+                Refusal::OwnId { node, called, caller: source.listening_on(peer_hello.port) }
+            }
+            refusal => refusal,
+        })?;
         let sent: Bytes = local_hello.encode().into();
         let secret = registry.security.secret.as_ref().filter(|_| agreement.proofs);
         // A caller that must prove the secret is admitted only after its proof.
@@ -110,7 +116,7 @@ impl Handshake {
         };
         peer_io.send(Kind::Hello, sent.clone()).await?;
         let proof = peer_io.receive(Kind::Proof).await?;
-        let Some(key) = secret.proven(&proof, received, &sent) else {
+        let Some(key) = secret.verify(&proof, received, &sent) else {
             return Err(Refusal::WrongSecret { me, peer }.into());
         };
         let process = registry.admit_process(peer_hello, source).await?;

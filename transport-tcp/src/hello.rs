@@ -198,6 +198,9 @@ impl Hello {
             let (theirs, ours) = (self.engine.clone(), local_hello.engine.clone());
             return Err(Refusal::Engine { me, ours, peer, theirs });
         }
+        if peer == me && self.to != me && self.incarnation == local_hello.incarnation {
+            return Err(Refusal::OwnAddress { me, wanted: self.to });
+        }
         if peer == me {
             return Err(Refusal::SameNode { node: me });
         }

@@ -61,7 +61,7 @@
 //! * Encodings: `frame`, `hello`; reading: `decoder`; writing: `batch`.
 //! * Tasks: `dialer` (1 per outbound connection), `acceptor` (1), `reader` (1 per inbound connection).
 //! * Between node and tasks: `outbox`, `inbox`. Shared state: `registry`. Peers and their addresses: `links`, `peer_addresses`.
-//! * Admission: `handshake`, `peer_processes`, `refusal`, `security`, `tls`. Rate limiting of log lines: `log_throttle`, `caller`.
+//! * Admission: `handshake`, `peer_processes`, `refusal`, `security`, `tls`. Rate limiting of log lines: `registry`, `caller`.
 
 mod acceptor;
 mod backoff;
@@ -82,7 +82,6 @@ mod hello;
 mod idle_timer;
 mod inbox;
 mod links;
-mod log_throttle;
 mod outbox;
 mod peer_addresses;
 mod peer_processes;

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use consensus_api::{ClusterName, NodeId, PeerRefusalKind};
 use thiserror::Error;
 
+use crate::caller::Caller;
 use crate::frame::FrameError;
 
 /// The reason why two nodes cannot connect. The messages name both nodes, so that they read the same on either side.
@@ -31,12 +32,21 @@ pub(crate) enum Refusal {
         "node {peer} looked for node {wanted} where node {me} answers; correct the address of node {wanted}"
     )]
     Address { peer: NodeId, wanted: NodeId, me: NodeId },
-    #[error("node {peer} is not among the peers of node {me}; add it there if it belongs to the cluster")]
+    #[error("node {me} reached itself at the address of node {wanted}; give each node an address of its own")]
+    OwnAddress { me: NodeId, wanted: NodeId },
+    #[error(
+        "node {peer} is not among the peers of node {me}; that is expected while either node waits to be added or catches up, and after its removal; otherwise correct their lists of peers"
+    )]
     UnknownPeer { peer: NodeId, me: NodeId },
     #[error(
         "two processes call themselves node {node}; stop one, or give it a number of its own; restart the other if it stays refused"
     )]
     SameNode { node: NodeId },
+    /// [`Self::SameNode`] on the accepting side, which knows both addresses.
+    #[error(
+        "two processes call themselves node {node}, at {called} and at {caller}; stop the wrong process, or give it a node ID and a data directory of its own"
+    )]
+    OwnId { node: NodeId, called: Caller, caller: Caller },
     #[error(
         "two processes call themselves node {node}: node {me} accepts the process at {admitted} and refuses the process at {refused}; stop the wrong process, or give it a node ID and a data directory of its own"
     )]
@@ -81,9 +91,12 @@ impl Refusal {
             Self::Version { .. } => 1,
             Self::Cluster { .. } => 2,
             Self::Engine { .. } => 3,
-            Self::Address { .. } => 4,
+            Self::Address { .. } | Self::OwnAddress { .. } => 4,
             Self::UnknownPeer { .. } => 5,
-            Self::SameNode { .. } | Self::SecondProcess { .. } | Self::ClonedDisk { .. } => 6,
+            Self::SameNode { .. }
+            | Self::OwnId { .. }
+            | Self::SecondProcess { .. }
+            | Self::ClonedDisk { .. } => 6,
             Self::SameStore { .. } => 7,
             Self::Feature { .. } => 8,
             Self::NoSecret { .. } | Self::WrongSecret { .. } => 9,

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use consensus_api::{Identity, Incarnation, NodeId, PeerRefusal, StoreId, TransportEvent};
+use credentials::{LogThrottle, printable};
 use tokio::sync::watch;
 use tracing::{debug, warn};
 
@@ -17,7 +18,6 @@ use crate::dialled_process::DialledProcess;
 use crate::frame::MESSAGE_BYTES_MAX;
 use crate::hello::{Agreement, Hello, Purpose};
 use crate::inbox::Inbox;
-use crate::log_throttle::LogThrottle;
 use crate::peer_processes::{PeerProcess, PeerProcesses};
 use crate::refusal::{Refusal, kind_of};
 use crate::security::Security;
@@ -192,13 +192,14 @@ impl Registry {
     /// growing intervals.
     pub(crate) fn record_refusal(&self, peer: NodeId, code: u8, reason: &str) {
         if let Some(refusal) = self.state().peers.get_mut(&peer) {
-            *refusal = Some(PeerRefusal { kind: kind_of(code), reason: reason.into() });
+            *refusal = Some(PeerRefusal { kind: kind_of(code), reason: printable(reason).into() });
         }
         self.report_refusal(peer, code, reason);
     }
 
     /// Reports a refusal to the node at growing intervals, without changing the status of the connection to `peer`.
     pub(crate) fn report_refusal(&self, peer: NodeId, code: u8, reason: &str) {
+        let reason = printable(reason);
         let mut state = self.state();
         let subject = (peer, code);
         let report = if state.peers.contains_key(&peer) {
@@ -212,7 +213,7 @@ impl Registry {
             return;
         };
         debug!(%peer, reason, withheld, "refused"); // the node logs the event
-        self.inbox.push_event(TransportEvent::Refused { peer: Some(peer), reason: reason.to_owned() });
+        self.inbox.push_event(TransportEvent::Refused { peer: Some(peer), reason });
     }
 
     /// Logs an inbound connection that was closed before a hello. Throttled per source address and cause.
@@ -236,7 +237,8 @@ impl Registry {
     }
 
     /// Reports the refusal of an unidentified connection to the node. Throttled per source address and cause.
-    pub(crate) fn report_unidentified_refusal(&self, address: Caller, cause: &'static str, reason: String) {
+    pub(crate) fn report_unidentified_refusal(&self, address: Caller, cause: &'static str, reason: &str) {
+        let reason = printable(reason);
         let report = self.state().callers.may_log((address.ip(), cause));
         let Some(withheld) = report else {
             debug!(%address, reason, "still refused");

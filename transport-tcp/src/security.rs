@@ -2,6 +2,7 @@
 
 use std::io;
 
+use consensus_api::health::Findings;
 use consensus_api::{Identity, NodeId, TransportError};
 use credentials::{ByteStream, Secret, Socket};
 
@@ -41,6 +42,15 @@ impl Security {
         }
         let _ = identity;
         Ok(())
+    }
+
+    /// Adds the certificates in use to a health check.
+    pub(crate) fn check_health(&self, findings: &mut Findings) {
+        #[cfg(feature = "tls")]
+        if let Some(tls) = &self.tls {
+            tls.check_health(findings);
+        }
+        let _ = findings;
     }
 
     /// Returns a fresh nonce if a secret is configured.

@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
+use consensus_api::health::Findings;
 use consensus_api::{
     Address, Frame, Identity, Lane, NodeId, PeerConnection, SendError, StoreId, Transport, TransportError,
     TransportEvent,
@@ -129,7 +130,7 @@ impl Tcp {
         Self { config, ..self }
     }
 
-    /// Accepts only nodes that know `secret`. Without effect once attached.
+    /// Accepts only nodes that know `secret`. Keep a clone to [reload](Secret::reload) the secret. Without effect once attached.
     #[must_use]
     pub fn with_secret(mut self, secret: Secret) -> Self {
         self.security.secret = Some(secret);
@@ -303,6 +304,10 @@ impl Transport for Tcp {
         if let Stage::Attached(links) = &*self.stage() {
             links.set_store(node, store);
         }
+    }
+
+    fn check_health(&self, findings: &mut Findings) {
+        self.security.check_health(findings);
     }
 
     fn peers(&self) -> Vec<PeerConnection> {

@@ -1,12 +1,13 @@
 //! [`Tls`]: encryption, and authentication of nodes by certificates.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use consensus_api::health::Findings;
 use consensus_api::{ClusterName, NodeId, TransportError};
 use credentials::ByteStream;
-use credentials::tls::{self, Certificate};
+use credentials::tls::{self, Certificate, CertificateAudit, CertificateUsage, Source};
 use tokio_rustls::rustls::client::verify_server_name;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::server::ParsedCertificate;
@@ -48,17 +49,17 @@ pub struct Tls {
 
 #[derive(Debug)]
 struct Shared {
-    files: Option<Files>,
+    files: Option<Sources>,
     configs: TlsConfigs,
     /// The name that the certificate must contain, once a node has attached the transport.
     name: Option<ServerName<'static>>,
 }
 
 #[derive(Clone, Debug)]
-struct Files {
-    certificate: PathBuf,
-    key: PathBuf,
-    authority: PathBuf,
+struct Sources {
+    certificate: Source,
+    key: Source,
+    authority: Source,
 }
 
 /// The TLS configurations of both sides of a connection, from one set of certificates.
@@ -67,11 +68,12 @@ struct TlsConfigs {
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
     certificate: CertificateDer<'static>,
+    audit: CertificateAudit,
 }
 
 impl Tls {
     /// Loads PEM or DER files: the node's certificate (with intermediates, if any), its private key, and the cluster's CA certificates.
-    /// Indentation, line ends and text encoding do not matter.
+    /// Indentation, line ends and text encoding do not matter. An expired or untrusted certificate causes only a warning when the node starts.
     ///
     /// # Errors
     /// If a file cannot be read or has the wrong content.
@@ -80,9 +82,7 @@ impl Tls {
         key: impl AsRef<Path>,
         authority: impl AsRef<Path>,
     ) -> Result<Self, TransportError> {
-        let path = |path: &Path| path.to_owned();
-        let (certificate, key) = (path(certificate.as_ref()), path(key.as_ref()));
-        let files = Files { certificate, key, authority: path(authority.as_ref()) };
+        let files = Sources::new(certificate.as_ref(), key.as_ref(), authority.as_ref());
         let configs = files.load()?;
         Ok(Self::new(Some(files), configs))
     }
@@ -92,10 +92,10 @@ impl Tls {
     /// # Errors
     /// If a certificate or the key is invalid.
     pub fn from_pem(certificate: &[u8], key: &[u8], authority: &[u8]) -> Result<Self, TransportError> {
-        Ok(Self::new(None, TlsConfigs::parse(certificate, key, authority)?))
+        Ok(Self::new(None, Sources::new(certificate, key, authority).load()?))
     }
 
-    fn new(files: Option<Files>, configs: TlsConfigs) -> Self {
+    fn new(files: Option<Sources>, configs: TlsConfigs) -> Self {
         Self { shared: Arc::new(Mutex::new(Shared { files, configs, name: None })), names_hosts: false }
     }
 
@@ -110,7 +110,8 @@ impl Tls {
     /// Reloads the files. New connections use the new certificates; existing connections are not affected.
     ///
     /// # Errors
-    /// If the files are invalid or the certificates came from memory; nothing changes then.
+    /// If a file is invalid; if the certificate has expired, is not valid yet, or is not signed by one of the CAs for server and client
+    /// authentication; or if the certificates came from memory. Nothing changes then.
     pub fn reload(&self) -> Result<(), TransportError> {
         let files = self.shared().files.clone();
         let files = files.ok_or_else(|| {
@@ -122,9 +123,9 @@ impl Tls {
     /// Replaces the certificates from memory. New connections use the new certificates; existing connections are not affected.
     ///
     /// # Errors
-    /// If a certificate or the key is invalid; nothing changes then.
+    /// If a certificate or the key is invalid, as for [`reload`](Self::reload); nothing changes then.
     pub fn replace(&self, certificate: &[u8], key: &[u8], authority: &[u8]) -> Result<(), TransportError> {
-        self.install(TlsConfigs::parse(certificate, key, authority)?)
+        self.install(Sources::new(certificate, key, authority).load()?)
     }
 
     fn install(&self, configs: TlsConfigs) -> Result<(), TransportError> {
@@ -132,6 +133,7 @@ impl Tls {
         if let Some(name) = &shared.name {
             configs.check_name(name)?;
         }
+        configs.audit.check()?;
         shared.configs = configs;
         Ok(())
     }
@@ -143,14 +145,19 @@ impl Tls {
 
     /// Checks that the certificate names this node, and records the name for later reloads.
     pub(crate) fn attach(&self, cluster: &ClusterName, me: NodeId) -> Result<(), TransportError> {
-        if self.names_hosts {
-            return Ok(());
-        }
-        let name = server_name(cluster, me).map_err(TransportError)?;
         let mut shared = self.shared();
-        shared.configs.check_name(&name)?;
-        shared.name = Some(name);
+        if !self.names_hosts {
+            let name = server_name(cluster, me).map_err(TransportError)?;
+            shared.configs.check_name(&name)?;
+            shared.name = Some(name);
+        }
+        shared.configs.audit.warn();
         Ok(())
+    }
+
+    /// Adds the node's certificate and the CA certificates to a health check.
+    pub(crate) fn check_health(&self, findings: &mut Findings) {
+        self.shared().configs.audit.report(findings);
     }
 
     /// Runs the TLS handshake on an outbound connection. The peer's certificate must name the dialled node or host.
@@ -242,15 +249,17 @@ pub(crate) fn refusal_in(error: &io::Error, me: NodeId, peer: NodeId) -> Option<
 
 /// Returns the operator message for a failed inbound TLS handshake, or `None` if the error is not about certificates.
 pub(crate) fn failure_message(error: &io::Error, me: NodeId, address: Caller) -> Option<String> {
+    let refused = |remedy| {
+        format!("node {me} does not accept the certificate of a caller from {address}: {error}; {remedy}")
+    };
     match error.get_ref()?.downcast_ref::<rustls::Error>()? {
-        rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented => {
-            let remedy = "the caller must present a certificate that the cluster's authority has signed";
-            Some(format!(
-                "node {me} does not accept the certificate of a caller from {address}: {error}; {remedy}"
-            ))
+        rustls::Error::InvalidCertificate(problem) => Some(refused(tls::remedy_for_certificate(problem))),
+        rustls::Error::NoCertificatesPresented => {
+            Some(refused("the caller must present a certificate that the cluster's authority has signed"))
         }
         rustls::Error::AlertReceived(alert) => Some(format!(
-            "a caller from {address} does not accept the certificate of node {me}: its alert is {alert:?}; give both certificates that one authority has signed"
+            "a caller from {address} does not accept the certificate of node {me}: its alert is {alert:?}; {}",
+            tls::remedy_for_alert(*alert)
         )),
         _ => None,
     }
@@ -272,22 +281,32 @@ fn host_name(host: Option<String>, peer: NodeId) -> Result<ServerName<'static>, 
     })
 }
 
-impl Files {
+impl Sources {
+    fn new<S: Into<Source>>(certificate: S, key: S, authority: S) -> Self {
+        Self { certificate: certificate.into(), key: key.into(), authority: authority.into() }
+    }
+
     fn load(&self) -> Result<TlsConfigs, TransportError> {
-        let read = tls::read;
-        TlsConfigs::parse(&read(&self.certificate)?, &read(&self.key)?, &read(&self.authority)?)
+        let (certificate, key, authority) =
+            (self.certificate.read()?, self.key.read()?, self.authority.read()?);
+        let own_certificate = Certificate::parse(&certificate, &key, "the node's")?;
+        let authorities = tls::authorities(&authority, "give the one that signs the members' certificates")?;
+        let server = own_certificate.server(tls::callers(Arc::clone(&authorities), false)?, APPLICATION)?;
+        let client = tls::caller(authorities, Some(&own_certificate), APPLICATION)?;
+        let mut audit = CertificateAudit::default();
+        audit.add_certificate(&own_certificate, &self.certificate);
+        audit.add_authorities(&authority, &self.authority);
+        audit.require_issuer(
+            &own_certificate,
+            CertificateUsage::ServerAndClient,
+            &authority,
+            &self.authority,
+        );
+        Ok(TlsConfigs { server, client, certificate: own_certificate.leaf(), audit })
     }
 }
 
 impl TlsConfigs {
-    fn parse(certificate: &[u8], key: &[u8], authority: &[u8]) -> Result<Self, TransportError> {
-        let own_certificate = Certificate::parse(certificate, key, "the node's")?;
-        let authorities = tls::authorities(authority, "give the one that signs the members' certificates")?;
-        let server = own_certificate.server(tls::callers(Arc::clone(&authorities), false)?, APPLICATION)?;
-        let client = tls::caller(authorities, Some(&own_certificate), APPLICATION)?;
-        Ok(Self { server, client, certificate: own_certificate.leaf() })
-    }
-
     fn check_name(&self, name: &ServerName<'_>) -> Result<(), TransportError> {
         let parsed = ParsedCertificate::try_from(&self.certificate);
         parsed.and_then(|parsed| verify_server_name(&parsed, name)).map_err(|error| {

@@ -257,6 +257,7 @@ impl AdminClient {
                 Err(error)
                     if error.is_unreachable()
                         && matches!(last_error, Error::NoLeader { removed: None, .. }) => {}
+                Err(error) if error.is_unreachable() && last_error.is_handshake_failure() => {}
                 // Another member may reach the leader. With these errors no leader can have received the change.
                 Err(error @ (Error::NoLeader { .. } | Error::Lagging { .. } | Error::Stopped { .. })) => {
                     last_error = error;

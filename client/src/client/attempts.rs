@@ -73,7 +73,7 @@ impl Attempts {
         if !is_unavailable {
             self.is_any_reached = true;
             self.is_any_lagging |= matches!(error, Error::Lagging { .. });
-        } else if is_removed || !self.is_removal_known() {
+        } else if is_removed || !(self.is_removal_known() || self.hides_handshake_failure(&error)) {
             self.last_unavailable = Some(error.clone());
         }
         match error {
@@ -96,6 +96,12 @@ impl Attempts {
 
     const fn is_removal_known(&self) -> bool {
         matches!(self.last_unavailable, Some(Error::NoLeader { .. }))
+    }
+
+    /// Returns whether `error` of a member that is down would replace a failed handshake, which the user must fix.
+    fn hides_handshake_failure(&self, error: &Error) -> bool {
+        let is_down = error.is_unreachable() && !error.is_handshake_failure();
+        is_down && self.last_unavailable.as_ref().is_some_and(Error::is_handshake_failure)
     }
 
     /// Returns the error for a request whose deadline has passed.

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use consensus_api::GroupId;
-use credentials::{ByteStream, Dialer, Socket};
+use consensus_api::{Error, GroupId};
+use credentials::{ByteStream, Dialer, Socket, printable};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -24,18 +24,20 @@ struct Target<'a> {
     credentials: &'a ClientCredentials,
 }
 
-/// Connects to the member at `address` within `connect_timeout`. The error is a message for the user.
+/// Connects to the member at `address` within `connect_timeout`.
 pub(crate) async fn dial(
     address: &str,
     cluster: &str,
     group: GroupId,
     credentials: &ClientCredentials,
     connect_timeout: Duration,
-) -> Result<Socket<ByteStream>, String> {
+) -> Result<Socket<ByteStream>, Error> {
     let deadline = Instant::now() + connect_timeout;
-    let address = &credentials.dialer.check_address(address).map_err(|problem| problem.0)?;
+    let unreachable = |problem: &str| Error::unreachable(address, problem);
+    let address = &credentials.dialer.check_address(address).map_err(|problem| unreachable(&problem.0))?;
     let resolved = timeout(connect_timeout, credentials.dialer.resolve(address)).await;
-    let resolved = resolved.map_err(|_| "its name is not resolved")?.map_err(|error| error.to_string())?;
+    let resolved = resolved.map_err(|_| unreachable("its name is not resolved"))?;
+    let resolved = resolved.map_err(|error| unreachable(&error.to_string()))?;
     Target { address, cluster, group, credentials }.connect_first(&resolved, deadline).await
 }
 
@@ -46,16 +48,18 @@ impl Target<'_> {
         &self,
         addresses: &[String],
         deadline: Instant,
-    ) -> Result<Socket<ByteStream>, String> {
+    ) -> Result<Socket<ByteStream>, Error> {
         let (mut untried, mut handshakes) = (addresses.iter(), FuturesUnordered::new());
-        let mut problem =
-            (if addresses.is_empty() { "its name has no address" } else { NO_RESPONSE }).to_owned();
+        let problem = if addresses.is_empty() { "its name has no address" } else { NO_RESPONSE };
+        let mut problem = Error::unreachable(self.address, problem);
         loop {
             handshakes.extend(untried.next().map(|address| self.run_handshake(address)));
             let until =
                 if untried.len() == 0 { deadline } else { deadline.min(Instant::now() + ATTEMPT_DELAY) };
             match timeout_at(until, handshakes.next()).await {
                 Ok(Some(Ok(socket))) => return Ok(socket),
+                // A failed handshake says more than an address of the same name at which nothing listens.
+                Ok(Some(Err(_))) if problem.is_handshake_failure() => {}
                 Ok(Some(Err(why))) => problem = why,
                 Err(_) if Instant::now() < deadline => {}
                 Ok(None) | Err(_) => return Err(problem),
@@ -63,11 +67,13 @@ impl Target<'_> {
         }
     }
 
-    async fn run_handshake(&self, address: &str) -> Result<Socket<ByteStream>, String> {
-        let stream = self.credentials.dialer.dial(address).await.map_err(|error| error.to_string())?;
+    async fn run_handshake(&self, address: &str) -> Result<Socket<ByteStream>, Error> {
+        let dialled = self.credentials.dialer.dial(address).await;
+        let stream = dialled.map_err(|error| Error::unreachable(self.address, &error.to_string()))?;
         enable_keepalive_if_tcp(&stream);
-        let mut socket = self.credentials.secure(stream, self.address).await?;
-        client_handshake(&mut socket, self.cluster, self.group, self.credentials).await?;
+        let failed = |problem: String| Error::handshake_failed(self.address, &printable(&problem));
+        let mut socket = self.credentials.secure(stream, self.address).await.map_err(failed)?;
+        client_handshake(&mut socket, self.cluster, self.group, self.credentials).await.map_err(failed)?;
         Ok(socket)
     }
 }

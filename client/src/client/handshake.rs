@@ -3,7 +3,7 @@
 use std::io;
 
 use consensus_api::GroupId;
-use credentials::{ByteStream, PROOF_BYTES, Side, Socket};
+use credentials::{ByteStream, PROOF_BYTES, Side, Socket, printable};
 use tokio::io::AsyncReadExt;
 
 use crate::client::credentials::ClientCredentials;
@@ -15,9 +15,10 @@ use crate::protocol::wire::{
 };
 
 const NO_LISTENER: &str = "what listens there is no client port of a cluster";
-const CLOSED: &str = "it closed the connection; it runs version 0.1.0, which knows no secrets, or is no client port of a cluster";
-pub(crate) const CLOSED_TO_GROUPS: &str =
-    "it closed the connection; it runs a version that knows no groups, or is no client port of a cluster";
+const CLOSED: &str =
+    "it closed the connection, as the members' port does; give the address of the member's client port";
+const CLOSED_TO_PROOFS: &str = "it closed the connection, as the members' port does; give the address of the member's client port, or upgrade a member that knows no secrets";
+pub(crate) const CLOSED_TO_GROUPS: &str = "it closed the connection, as the members' port does; give the address of the member's client port, or upgrade a member that knows no groups";
 pub(crate) const UNPROVEN: &str =
     "it does not know the client's secret; give it the same one, or check the address";
 
@@ -34,22 +35,22 @@ pub(crate) async fn client_handshake(
     let proves = names_group || secret.is_some() || credentials.is_admin;
     let (magic, why_closed) = match (names_group, proves) {
         (true, _) => (GROUP_MAGIC, CLOSED_TO_GROUPS),
-        (false, true) => (PROVING_MAGIC, CLOSED),
+        (false, true) => (PROVING_MAGIC, CLOSED_TO_PROOFS),
         (false, false) => (MAGIC, CLOSED),
     };
     let mut hello = magic.to_vec();
     hello.push(u8::try_from(cluster.len()).map_err(|_| "the cluster's name is too long")?);
     hello.extend_from_slice(cluster.as_bytes());
+    let closed = |error| refusal_in(&error).unwrap_or_else(|| why_closed.to_owned());
     if !proves {
         send(stream, &hello).await;
-        return read_admission(stream).await;
+        return read_admission(stream, closed).await;
     }
     if names_group {
         hello.extend_from_slice(&group.0.to_le_bytes());
     }
     hello.extend_from_slice(&nonce().map_err(describe)?);
     send(stream, &hello).await;
-    let closed = |error| refusal_in(&error).unwrap_or_else(|| why_closed.to_owned());
     let mut challenge = vec![stream.read_u8().await.map_err(closed)?];
     match challenge[0] {
         CHALLENGE => {}
@@ -58,20 +59,23 @@ pub(crate) async fn client_handshake(
     }
     challenge.resize(1 + NONCE_BYTES, 0);
     stream.read_exact(&mut challenge[1..]).await.map_err(describe)?;
-    let key = secret.map(|secret| secret.key(false));
+    let key = secret.map(|secret| secret.proving_key(false));
     let mut response = vec![u8::from(key.is_some()) * PROOF];
     response.extend(key.iter().flat_map(|key| key.proof(Side::Caller, &hello, &challenge)));
     send(stream, &response).await;
-    read_admission(stream).await?;
+    read_admission(stream, describe).await?;
     let Some(key) = key else { return Ok(()) };
     let mut proof = [0; PROOF_BYTES];
     stream.read_exact(&mut proof).await.map_err(describe)?;
     if key.is_proof(&proof, Side::Called, &hello, &challenge) { Ok(()) } else { Err(UNPROVEN.to_owned()) }
 }
 
-/// Reads whether the member admits this client.
-async fn read_admission(stream: &mut Socket<ByteStream>) -> Result<(), String> {
-    match stream.read_u8().await.map_err(describe)? {
+/// Reads whether the member admits this client. `closed` describes a connection that ends instead.
+async fn read_admission(
+    stream: &mut Socket<ByteStream>,
+    closed: impl FnOnce(io::Error) -> String,
+) -> Result<(), String> {
+    match stream.read_u8().await.map_err(closed)? {
         WELCOME => Ok(()),
         REFUSED => Err(refusal(stream).await.map_err(describe)?),
         _ => Err(NO_LISTENER.to_owned()),
@@ -98,5 +102,5 @@ async fn refusal(stream: &mut Socket<ByteStream>) -> io::Result<String> {
     let len = stream.read_u16_le().await?;
     let mut reason = vec![0; usize::from(len)];
     stream.read_exact(&mut reason).await?;
-    Ok(String::from_utf8_lossy(&reason).into_owned())
+    Ok(printable(&String::from_utf8_lossy(&reason)))
 }

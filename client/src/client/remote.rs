@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use consensus_api::{Error, GroupId, NodeId};
-use credentials::{ByteStream, Dialer, Secret, Socket};
+use credentials::{ByteStream, Dialer, Secret, Socket, printable};
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
 use crate::client::connection::Connection;
@@ -45,6 +45,8 @@ struct RemoteInner {
     connection: Arc<AsyncMutex<Option<Arc<Connection>>>>,
     /// The time of the last slow failed attempt to connect. Cleared by an attempt that succeeds or fails quickly.
     unresponsive_since: Mutex<Option<Instant>>,
+    /// The error of the last attempt to connect, if its handshake failed.
+    handshake_failure: Mutex<Option<Error>>,
 }
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -98,6 +100,7 @@ impl Remote {
             connect_timeout,
             connection,
             unresponsive_since,
+            handshake_failure: Mutex::default(),
         };
         Self {
             inner: Arc::new(inner),
@@ -174,7 +177,10 @@ impl Remote {
     /// Returns the open connection, dialling if needed. Fails at once while the member is unresponsive.
     async fn connection(&self) -> Result<Arc<Connection>, Error> {
         let inner = &self.inner;
-        let unresponsive = || inner.unreachable("it did not answer a moment ago");
+        let unresponsive = || {
+            let handshake_failure = lock(&inner.handshake_failure).clone();
+            handshake_failure.unwrap_or_else(|| inner.unreachable("it did not answer a moment ago"))
+        };
         let current = inner.connection.clone();
         let current = match inner.unresponsive_since() {
             None => current.lock_owned().await,
@@ -200,8 +206,7 @@ impl Remote {
     /// Opens a dedicated connection for a long transfer, during which the member may stop reading.
     pub(crate) async fn dial(&self) -> Result<Socket<ByteStream>, Error> {
         let RemoteInner { address, cluster, group, credentials, connect_timeout, .. } = &*self.inner;
-        let dialled = dial(address, cluster, *group, credentials, *connect_timeout).await;
-        let socket = dialled.map_err(|problem| self.inner.unreachable(&problem))?;
+        let socket = dial(address, cluster, *group, credentials, *connect_timeout).await?;
         disable_user_timeout(socket.get_ref());
         Ok(socket)
     }
@@ -228,7 +233,7 @@ impl Remote {
         let mut known = lock(&self.no_leader);
         if *known != reason {
             if let Some(reason) = &reason {
-                tracing::warn!("{} has no leader: {reason}", self.inner.address);
+                tracing::warn!("{} has no leader: {}", printable(&self.inner.address), printable(reason));
             }
             *known = reason;
         }
@@ -253,7 +258,9 @@ impl RemoteInner {
             dial(&self.address, &self.cluster, self.group, &self.credentials, self.connect_timeout).await;
         let is_unresponsive = connected.is_err() && begun.elapsed() >= UNRESPONSIVE_AFTER;
         *lock(&self.unresponsive_since) = is_unresponsive.then(Instant::now);
-        let stream = connected.map_err(|problem| self.unreachable(&problem))?;
+        *lock(&self.handshake_failure) =
+            connected.as_ref().err().filter(|error| error.is_handshake_failure()).cloned();
+        let stream = connected?;
         Ok(current.insert(Arc::new(Connection::new(self.address.clone(), stream))).clone())
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use consensus_api::{Address, TransportError};
 use credentials::Socket;
-use credentials::tls::{self, Certificate, Source};
+use credentials::tls::{self, Certificate, CertificateAudit, Source};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -111,7 +111,7 @@ impl ClientTls {
     /// Reloads the files. New connections use the new certificates; existing connections are not affected.
     ///
     /// # Errors
-    /// If a file is invalid; nothing changes then.
+    /// If a file is invalid, or a certificate has expired or is not valid yet; nothing changes then.
     pub fn reload(&self) -> Result<(), TransportError> {
         self.files.reload(|_| ())
     }
@@ -138,7 +138,7 @@ impl ClientTls {
     ) -> Result<Socket<S>, String> {
         let name = self.name.clone().or_else(|| host?.try_into().ok());
         let name = name.ok_or("no certificate can hold the name of its host; set a server name")?;
-        let config = self.files.loaded(Arc::clone);
+        let config = self.files.loaded(|(config, _)| Arc::clone(config));
         match TlsConnector::from(config).connect(name, stream).await {
             Ok(stream) => Ok(Socket::Tls(Box::new(stream.into()))),
             Err(error) => Err(refusal_in(&error).unwrap_or_else(|| {
@@ -151,16 +151,22 @@ impl ClientTls {
 }
 
 impl Sources for Files {
-    type Loaded = Arc<ClientConfig>;
+    type Loaded = (Arc<ClientConfig>, CertificateAudit);
 
-    fn load(&self) -> Result<Arc<ClientConfig>, TransportError> {
-        let remedy = "give the one that signs the members' certificates";
-        let authorities = tls::authorities(&self.authority.read()?, remedy)?;
-        let client_certificate = self
-            .client_certificate
-            .as_ref()
-            .map(|(certificate, key)| Certificate::parse(&certificate.read()?, &key.read()?, "the client's"));
-        tls::caller(authorities, client_certificate.transpose()?.as_ref(), PROTOCOL)
+    fn load(&self) -> Result<Self::Loaded, TransportError> {
+        let authority = self.authority.read()?;
+        let authorities = tls::authorities(&authority, "give the one that signs the members' certificates")?;
+        let (mut audit, mut identity) = (CertificateAudit::default(), None);
+        audit.add_authorities(&authority, &self.authority);
+        if let Some((certificate, key)) = &self.client_certificate {
+            let parsed = Certificate::parse(&certificate.read()?, &key.read()?, "the client's")?;
+            audit.add_certificate(identity.insert(parsed), certificate);
+        }
+        Ok((tls::caller(authorities, identity.as_ref(), PROTOCOL)?, audit))
+    }
+
+    fn check((_, audit): &Self::Loaded) -> Result<(), TransportError> {
+        audit.check()
     }
 }
 
@@ -179,6 +185,12 @@ pub(crate) fn refusal_in(error: &io::Error) -> Option<String> {
         }
         Error::AlertReceived(AlertDescription::NoApplicationProtocol) => {
             "it uses TLS for something else; give the address of its clients' port".to_owned()
+        }
+        Error::AlertReceived(alert @ AlertDescription::CertificateExpired) => {
+            format!(
+                "it does not accept the client's certificate ({alert:?}); {}",
+                tls::remedy_for_alert(*alert)
+            )
         }
         Error::AlertReceived(alert) => format!(
             "it does not accept the client's certificate ({alert:?}); give the client one that its authority for clients has signed"

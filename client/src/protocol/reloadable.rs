@@ -13,6 +13,9 @@ pub(crate) trait Sources: Clone {
 
     /// Reads the inputs and builds the configuration.
     fn load(&self) -> Result<Self::Loaded, TransportError>;
+
+    /// Checks that `loaded` may replace a working configuration.
+    fn check(loaded: &Self::Loaded) -> Result<(), TransportError>;
 }
 
 /// A configuration with its sources.
@@ -56,6 +59,7 @@ impl<S: Sources> Reloadable<S> {
             let mut sources = lock(entry).0.clone();
             change(&mut sources);
             let loaded = sources.load()?;
+            S::check(&loaded)?;
             Ok((sources, loaded))
         });
         let renewed: Vec<_> = renewed.collect::<Result<_, TransportError>>()?;
@@ -85,6 +89,10 @@ mod tests {
         fn load(&self) -> Result<usize, TransportError> {
             let are_there = self.0.iter().all(|file| file.load(Ordering::Relaxed));
             are_there.then_some(self.0.len()).ok_or_else(|| TransportError("a file is gone".to_owned()))
+        }
+
+        fn check(_: &usize) -> Result<(), TransportError> {
+            Ok(())
         }
     }
 

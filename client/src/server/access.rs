@@ -1,8 +1,12 @@
 //! [`ClientAccess`]: authentication and authorization of a listener's clients.
 
+use std::collections::BTreeMap;
 use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
 
-use credentials::{ByteStream, Key, Secret, Socket};
+use consensus_api::health::Findings;
+use credentials::{ByteStream, Key, RefusalLog, Secret, Socket};
 
 use crate::protocol::permission::Permission;
 #[cfg(feature = "tls")]
@@ -29,13 +33,29 @@ use crate::server::tls::ListenerTls;
 ///
 /// Secrets are never sent. A secret does not protect against an attacker who can modify connections: nothing after the handshake is
 /// authenticated, and nothing is encrypted. Where that matters, use TLS (feature `tls`).
-#[derive(Clone, Default, Debug)]
+#[derive(Clone, Debug)]
 pub struct ClientAccess {
     secrets: Vec<(Permission, Secret)>,
     /// Permission of clients without credentials, if set explicitly.
     anonymous: Option<Permission>,
     #[cfg(feature = "tls")]
     tls: Option<ListenerTls>,
+    /// The description of the credential for each permission, for error messages.
+    credential_names: BTreeMap<Permission, String>,
+    refusals: Arc<RefusalLog>,
+}
+
+impl Default for ClientAccess {
+    fn default() -> Self {
+        Self {
+            secrets: Vec::new(),
+            anonymous: None,
+            #[cfg(feature = "tls")]
+            tls: None,
+            credential_names: BTreeMap::new(),
+            refusals: Arc::new(RefusalLog::new("the client port")),
+        }
+    }
 }
 
 #[cfg(feature = "tls")]
@@ -43,7 +63,7 @@ const DEMANDS_TLS: &str = "it demands TLS; give the client the certificate of it
 
 impl ClientAccess {
     /// Grants `permission` to clients that know `secret`. Use a different secret for each permission. A permission can have several
-    /// secrets, so that secrets can be rotated without downtime.
+    /// secrets. Keep a clone of `secret` to [rotate](Secret#rotation) it without a restart.
     #[must_use]
     pub fn secret(mut self, permission: Permission, secret: Secret) -> Self {
         self.secrets.push((permission, secret));
@@ -63,6 +83,37 @@ impl ClientAccess {
     #[must_use]
     pub fn tls(self, tls: ListenerTls) -> Self {
         Self { tls: Some(tls), ..self }
+    }
+
+    /// Tells a client that lacks `permission` which credential it needs. `name` is a noun phrase, such as "the secret in the member's
+    /// --admin-secret-file".
+    #[must_use]
+    pub fn credential_name(mut self, permission: Permission, name: impl Into<String>) -> Self {
+        self.credential_names.insert(permission, name.into());
+        self
+    }
+
+    /// Returns the reason for refusing a call that needs `required` to a client that has only `granted`.
+    pub(crate) fn denial(&self, granted: Permission, required: Permission) -> String {
+        let name = self.credential_names.get(&required);
+        let name =
+            name.map_or("a secret or certificate to which the member grants that permission", String::as_str);
+        format!("this client may {granted}, not {required}; give it {name}")
+    }
+
+    /// Logs a refused handshake, with a rate limit for each source address and `cause`.
+    pub(crate) fn log_refusal(&self, from: Option<SocketAddr>, cause: &'static str, reason: &str) {
+        self.refusals.record(from, cause, reason);
+    }
+
+    /// Adds the certificates in use to a health check.
+    #[cfg_attr(not(feature = "tls"), allow(clippy::unused_self, reason = "with TLS there is more to do"))]
+    pub(crate) fn check_health(&self, findings: &mut Findings) {
+        #[cfg(feature = "tls")]
+        if let Some(tls) = &self.tls {
+            tls.check_health(findings);
+        }
+        let _ = findings;
     }
 
     /// Returns whether every client that reaches the listener has `permission`.
@@ -90,7 +141,9 @@ impl ClientAccess {
             if stream.peek().await? == Some(MAGIC[0]) {
                 return Ok(Socket::Plain(stream));
             }
-            return tls.handshake(stream).await.map(Socket::Tls);
+            let from = stream.remote_addr();
+            let accepted = tls.handshake(stream).await;
+            return accepted.map(Socket::Tls).inspect_err(|error| self.refusals.record_tls(from, error));
         }
         Ok(Socket::Plain(stream))
     }
@@ -111,9 +164,9 @@ impl ClientAccess {
     }
 
     /// Verifies a client's proof. Returns the highest permission of the matching secrets, and the key for the server's own proof.
-    pub(crate) fn proven(&self, proof: &[u8], hello: &[u8], challenge: &[u8]) -> Option<(Permission, &Key)> {
+    pub(crate) fn proven(&self, proof: &[u8], hello: &[u8], challenge: &[u8]) -> Option<(Permission, Key)> {
         let proven = self.secrets.iter().filter_map(|(permission, secret)| {
-            secret.proven(proof, hello, challenge).map(|key| (*permission, key))
+            secret.verify(proof, hello, challenge).map(|key| (*permission, key))
         });
         proven.max_by_key(|(permission, _)| *permission)
     }

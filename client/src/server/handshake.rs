@@ -21,6 +21,13 @@ const ASKS_FOR_SECRET: &str = "it asks for a secret; give the client one that it
 #[cfg(feature = "tls")]
 const ASKS_FOR_PROOF: &str = "it asks for a secret or a certificate; give the client one that it knows";
 const WRONG_SECRET: &str = "the client's secret is none that this member knows; give both the same";
+const UNEXPECTED_TLS: &str =
+    "it uses TLS, and this port has no certificate; use TLS on both sides or on neither";
+const NO_CREDENTIAL: &str = "it has no credential; give it a secret or certificate that this member accepts";
+const CORRECT_CLUSTER: &str = "correct the name or the address";
+const OTHER_PROTOCOL: &str = "it does not use the protocol of clients; give it the address of another port";
+/// The first byte of a TLS connection.
+const TLS_HANDSHAKE: u8 = 0x16;
 
 /// Runs the server side of the handshake for a member of `cluster`. Returns the client's permission and connection permit, or `None` if
 /// the client was refused.
@@ -32,11 +39,14 @@ pub(crate) async fn server_handshake<P>(
     access: &ClientAccess,
     take_permit: impl FnOnce(GroupId) -> Result<P, String>,
 ) -> io::Result<Option<(Permission, P)>> {
+    let from = stream.get_ref().remote_addr();
+    let log = |cause, reason: &str| access.log_refusal(from, cause, reason);
     let mut hello = vec![0; MAGIC.len() + 1];
     stream.read_exact(&mut hello).await?;
     let names_group = hello.starts_with(GROUP_MAGIC);
     let proves = names_group || hello.starts_with(PROVING_MAGIC);
     if !proves && !hello.starts_with(MAGIC) {
+        log("protocol", if hello[0] == TLS_HANDSHAKE { UNEXPECTED_TLS } else { OTHER_PROTOCOL });
         return Ok(None);
     }
     let name = MAGIC.len() + 1..MAGIC.len() + 1 + usize::from(hello[MAGIC.len()]);
@@ -46,7 +56,10 @@ pub(crate) async fn server_handshake<P>(
     let group = hello[name.end..][..group_bytes].try_into().map(u32::from_le_bytes);
     let without_secret = match access.without_secret(stream) {
         Ok(without_secret) => without_secret,
-        Err(reason) => return refuse(stream, reason).await,
+        Err(reason) => {
+            log("plaintext", "it does not use TLS; connect with TLS");
+            return refuse(stream, reason).await;
+        }
     };
     let admitted = if proves {
         challenge(stream, &hello, access, without_secret).await?
@@ -59,6 +72,7 @@ pub(crate) async fn server_handshake<P>(
         }
         // Checked before the cluster name, which must not be revealed to unauthenticated clients.
         Ok((None, _)) => {
+            log("anonymous", NO_CREDENTIAL);
             let reason = match stream {
                 Socket::Plain(_) => ASKS_FOR_SECRET,
                 #[cfg(feature = "tls")]
@@ -66,13 +80,18 @@ pub(crate) async fn server_handshake<P>(
             };
             return refuse(stream, reason).await;
         }
-        Err(WrongSecret) => return refuse(stream, WRONG_SECRET).await,
+        Err(WrongSecret) => {
+            log("secret", WRONG_SECRET);
+            return refuse(stream, WRONG_SECRET).await;
+        }
     };
     let requested = &hello[name];
     // An admin client may omit the name.
     if requested != cluster.as_bytes() && !(proves && requested.is_empty()) {
         let requested = String::from_utf8_lossy(requested);
-        return refuse(stream, &format!("it belongs to the cluster {cluster}, not to {requested}")).await;
+        log("cluster", &format!("it asks for the cluster {requested:?}, not {cluster:?}; {CORRECT_CLUSTER}"));
+        let reason = format!("it belongs to the cluster {cluster}, not to {requested}; {CORRECT_CLUSTER}");
+        return refuse(stream, &reason).await;
     }
     let permit = match take_permit(group.map_or(GroupId::ZERO, GroupId)) {
         Ok(permit) => permit,
@@ -109,7 +128,7 @@ async fn challenge(
     let mut proof = [0; PROOF_BYTES];
     stream.read_exact(&mut proof).await?;
     let proven = access.proven(&proof, hello, &challenge);
-    let server_proof = |key: &Key| key.proof(Side::Called, hello, &challenge);
+    let server_proof = |key: Key| key.proof(Side::Called, hello, &challenge);
     Ok(proven.map(|(permission, key)| (Some(permission), Some(server_proof(key)))).ok_or(WrongSecret))
 }
 

@@ -44,7 +44,7 @@ struct Shared {
     cluster: ClusterName,
     node: NodeId,
     address: SocketAddr,
-    access: ClientAccess,
+    access: Arc<ClientAccess>,
     /// Number of admitted connections.
     clients: Arc<AtomicUsize>,
     limits: Arc<Limits>,
@@ -193,7 +193,7 @@ impl Shared {
         host: Option<Arc<dyn AnyHost>>,
     ) -> io::Result<Arc<Self>> {
         config.check().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
-        let (clients, limits) = (Arc::default(), Arc::new(Limits::new(config)));
+        let (access, clients, limits) = (Arc::new(access), Arc::default(), Arc::new(Limits::new(config)));
         Ok(Arc::new(Self { cluster, node, address, access, clients, limits, served: Mutex::default(), host }))
     }
 
@@ -211,15 +211,24 @@ impl Shared {
     }
 
     fn serve_group<S: Queryable, D: 'static>(&self, node: Node<S, D>) {
-        let address = self.address;
+        let (address, access) = (self.address, self.access.clone());
         let report = move |findings: &mut Findings| {
+            access.check_health(findings);
             // Connections that do not come from a TCP listener have port 0.
             if address.port() != 0 {
                 findings.client_address = Some(address.to_string());
             }
         };
-        let (group, service) =
-            (node.group(), Arc::new(GroupService::new(node, self.host.clone(), self.limits.clone(), report)));
+        let (group, service) = (
+            node.group(),
+            Arc::new(GroupService::new(
+                node,
+                self.host.clone(),
+                self.limits.clone(),
+                self.access.clone(),
+                report,
+            )),
+        );
         let replaced = lock(&self.served).insert(group, service);
         replaced.inspect(|service| service.close());
     }

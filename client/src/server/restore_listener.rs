@@ -249,9 +249,7 @@ async fn run_handshake(
     let refused = |reason| Err(Error::Refused { reason });
     let reply = match call {
         Call::Admin(AdminCall::Restore | AdminCall::AwaitsBackup) if permission < Permission::Administer => {
-            refused(format!(
-                "this client may {permission}, not administer; the node's `ClientAccess` has to allow it that"
-            ))
+            refused(access.denial(permission, Permission::Administer))
         }
         Call::Admin(AdminCall::Restore) => {
             is_admitted.store(true, Relaxed);

@@ -29,6 +29,7 @@ use crate::protocol::permission::Permission;
 use crate::protocol::stream::write_flushed;
 use crate::protocol::wire::{self, Call, CallResult, HEADER_BYTES, OVERHEAD_BYTES};
 use crate::query::{READ_PANICKED, run_query};
+use crate::server::access::ClientAccess;
 use crate::server::admin::{execute_admin_call, send_backup};
 use crate::server::budget::{
     Outgoing, RequestBudget, RequestPermit, Reservation, ResponseBudget, ResponsePermit, SMALL_BYTES_MAX,
@@ -84,6 +85,7 @@ pub(crate) struct GroupService<S: Queryable, D> {
     /// `None` if the listener was opened on a node.
     host: Option<Arc<dyn AnyHost>>,
     limits: Arc<Limits>,
+    access: Arc<ClientAccess>,
     frame_bytes_max: usize,
     is_closed: watch::Sender<bool>,
     _health_check: HealthCheckGuard,
@@ -95,11 +97,20 @@ impl<S: Queryable, D> GroupService<S, D> {
         node: Node<S, D>,
         host: Option<Arc<dyn AnyHost>>,
         limits: Arc<Limits>,
+        access: Arc<ClientAccess>,
         report: impl Fn(&mut Findings) + Send + Sync + 'static,
     ) -> Self {
         let frame_bytes_max = node.command_bytes_max().max(Membership::ADDRESS_BYTES_MAX) + OVERHEAD_BYTES;
         let is_closed = watch::Sender::new(false);
-        Self { _health_check: node.add_health_check(report), node, host, limits, frame_bytes_max, is_closed }
+        Self {
+            _health_check: node.add_health_check(report),
+            node,
+            host,
+            limits,
+            access,
+            frame_bytes_max,
+            is_closed,
+        }
     }
 
     /// Returns the node's status with its peer connections. For a group the host owns the connections, and operators need them before a removal.
@@ -208,11 +219,9 @@ async fn handle_call<S: Queryable, D>(
 ) -> (CallResult, Option<ResponsePermit>) {
     let (required_permission, mut reserved) = (required_permission(&call), None);
     let reply = match call {
-        _ if required_permission > permission => Err(Error::Refused {
-            reason: format!(
-                "this client may {permission}, not {required_permission}; the member's `ClientAccess` has to allow it that"
-            ),
-        }),
+        _ if required_permission > permission => {
+            Err(Error::Refused { reason: server.access.denial(permission, required_permission) })
+        }
         Call::Request(Request::Query { level, query }) => {
             let responses = server.limits.responses.clone();
             let result =

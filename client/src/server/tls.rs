@@ -5,7 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use consensus_api::TransportError;
-use credentials::tls::{self, Certificate, Source};
+use consensus_api::health::Findings;
+use credentials::tls::{self, Certificate, CertificateAudit, CertificateUsage, Source};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, sink};
 use tokio::net::TcpStream;
 use tokio_rustls::rustls::pki_types::UnixTime;
@@ -51,6 +52,8 @@ pub struct ListenerTls {
 struct Files {
     certificate: Source,
     key: Source,
+    /// The CAs that must have signed `certificate`, if known.
+    issuer: Option<Source>,
     /// The client CAs, each with the permission that its certificates grant.
     admitted: Vec<(Permission, Source)>,
 }
@@ -61,16 +64,17 @@ struct Loaded {
     /// Configuration for HTTPS, which requests no client certificate.
     http: Arc<ServerConfig>,
     admitted: Vec<(Permission, Arc<dyn ClientCertVerifier>)>,
+    audit: CertificateAudit,
 }
 
 impl ListenerTls {
-    /// Loads the member's certificate (with intermediates, if any) and its private key from PEM or DER files.
+    /// Loads the member's certificate (with intermediates, if any) and its private key from PEM or DER files. An expired certificate causes
+    /// only a warning.
     ///
     /// # Errors
     /// If a file cannot be read or has the wrong content.
     pub fn from_files(certificate: impl AsRef<Path>, key: impl AsRef<Path>) -> Result<Self, TransportError> {
-        let (certificate, key) = (certificate.as_ref().into(), key.as_ref().into());
-        Ok(Self { files: Reloadable::new(Files { certificate, key, admitted: Vec::new() })? })
+        Self::new(certificate.as_ref().into(), key.as_ref().into())
     }
 
     /// Loads certificate and key like [`from_files`](Self::from_files), from memory.
@@ -78,8 +82,22 @@ impl ListenerTls {
     /// # Errors
     /// If the certificate or the key is invalid.
     pub fn from_pem(certificate: &[u8], key: &[u8]) -> Result<Self, TransportError> {
-        let (certificate, key) = (certificate.into(), key.into());
-        Ok(Self { files: Reloadable::new(Files { certificate, key, admitted: Vec::new() })? })
+        Self::new(certificate.into(), key.into())
+    }
+
+    fn new(certificate: Source, key: Source) -> Result<Self, TransportError> {
+        let files = Reloadable::new(Files { certificate, key, issuer: None, admitted: Vec::new() })?;
+        files.loaded(|loaded| loaded.audit.warn());
+        Ok(Self { files })
+    }
+
+    /// Names the file with the CA certificates that clients trust. A reload then refuses a certificate that none of these CAs has signed, and
+    /// health checks report their expiry. The CAs grant no permission.
+    ///
+    /// # Errors
+    /// If the file cannot be read or has the wrong content.
+    pub fn issued_by(self, authority: impl AsRef<Path>) -> Result<Self, TransportError> {
+        self.derive(|files| files.issuer = Some(authority.as_ref().into()))
     }
 
     /// Grants `permission` to clients whose certificate is signed by a CA in the file `authority`. The certificate must be valid for clients
@@ -100,13 +118,30 @@ impl ListenerTls {
     }
 
     fn with_client_ca(self, permission: Permission, authority: Source) -> Result<Self, TransportError> {
-        Ok(Self { files: self.files.derive(|files| files.admitted.push((permission, authority)))? })
+        self.derive(|files| files.admitted.push((permission, authority)))
+    }
+
+    /// Adds a file, and warns if that causes the first fault.
+    fn derive(self, add: impl FnOnce(&mut Files)) -> Result<Self, TransportError> {
+        let had_no_fault = self.files.loaded(|loaded| loaded.audit.check().is_ok());
+        let files = self.files.derive(add)?;
+        if had_no_fault {
+            files.loaded(|loaded| loaded.audit.warn());
+        }
+        Ok(Self { files })
+    }
+
+    /// Adds the certificate and the CA certificates to a health check. A [`ClientListener`](crate::ClientListener) does that itself. For a custom
+    /// listener, call this from [`Node::add_health_check`](node::Node::add_health_check).
+    pub fn check_health(&self, findings: &mut Findings) {
+        self.files.loaded(|loaded| loaded.audit.report(findings));
     }
 
     /// Reloads the files. New connections use the new certificates; existing connections are not affected.
     ///
     /// # Errors
-    /// If a file is invalid; nothing changes then.
+    /// If a file is invalid, or the certificate has expired, is not valid yet, or is not signed by the [issuer](Self::issued_by). Nothing changes
+    /// then.
     pub fn reload(&self) -> Result<(), TransportError> {
         self.files.reload(|_| ())
     }
@@ -114,7 +149,7 @@ impl ListenerTls {
     /// Replaces certificate and key from memory, for new connections.
     ///
     /// # Errors
-    /// If the certificate or the key is invalid; nothing changes then.
+    /// If the certificate or the key is invalid, as for [`reload`](Self::reload); nothing changes then.
     pub fn replace(&self, certificate: &[u8], key: &[u8]) -> Result<(), TransportError> {
         let (certificate, key) = (Source::from(certificate), Source::from(key));
         self.files.reload(|files| (files.certificate, files.key) = (certificate.clone(), key.clone()))
@@ -195,10 +230,20 @@ impl Sources for Files {
 
     fn load(&self) -> Result<Loaded, TransportError> {
         let certificate = Certificate::parse(&self.certificate.read()?, &self.key.read()?, "the node's")?;
+        let mut audit = CertificateAudit::default();
+        audit.add_certificate(&certificate, &self.certificate);
+        if let Some(issuer) = &self.issuer {
+            let content = issuer.read()?;
+            tls::authorities(&content, "give the one that signs the certificate for clients")?;
+            audit.add_authorities(&content, issuer);
+            audit.require_issuer(&certificate, CertificateUsage::Server, &content, issuer);
+        }
         let (mut admitted, mut all) = (Vec::new(), RootCertStore::empty());
         for (permission, authority) in &self.admitted {
             let remedy = "give the one that signs the clients' certificates";
-            let authorities = tls::authorities(&authority.read()?, remedy)?;
+            let content = authority.read()?;
+            let authorities = tls::authorities(&content, remedy)?;
+            audit.add_authorities(&content, authority);
             all.roots.extend(authorities.roots.iter().cloned());
             admitted.push((*permission, tls::callers(authorities, false)?));
         }
@@ -209,6 +254,11 @@ impl Sources for Files {
             config: certificate.server(callers, PROTOCOL)?,
             http: certificate.server(no_client_auth, HTTP)?,
             admitted,
+            audit,
         })
+    }
+
+    fn check(loaded: &Loaded) -> Result<(), TransportError> {
+        loaded.audit.check()
     }
 }

@@ -71,13 +71,26 @@ const NONCE_BYTES: usize = 24;
 
 /// Authenticated encryption of datagrams, with a key derived from the cluster's secret and name. Without a secret, the key is public and only
 /// separates clusters.
-pub(crate) struct Cipher(XChaCha20Poly1305);
+///
+/// The keys are derived for each datagram, so that a reload of the secret takes effect at once. The current secret encrypts, and every accepted
+/// secret decrypts.
+pub(crate) struct Cipher {
+    purpose: String,
+    secret: Option<Secret>,
+}
 
 impl Cipher {
     pub(crate) fn new(cluster: &str, secret: Option<&Secret>) -> Self {
-        let purpose = format!("quorate discovery of {cluster}");
-        let key = secret.map_or_else(|| Secret::public(&purpose), |secret| secret.derive(&purpose));
-        Self(XChaCha20Poly1305::new(&key.into()))
+        Self { purpose: format!("quorate discovery of {cluster}"), secret: secret.cloned() }
+    }
+
+    /// Returns the cipher of each accepted secret, beginning with the current secret.
+    fn accepted(&self) -> impl Iterator<Item = XChaCha20Poly1305> {
+        let keys = match &self.secret {
+            Some(secret) => secret.derive_accepted(&self.purpose),
+            None => vec![Secret::public(&self.purpose)],
+        };
+        keys.into_iter().map(|key| XChaCha20Poly1305::new(&key.into()))
     }
 
     /// Encodes and encrypts `datagram`. Returns `None` if the system has no source of randomness.
@@ -85,20 +98,40 @@ impl Cipher {
         let mut nonce = [0; NONCE_BYTES];
         getrandom::fill(&mut nonce).ok()?;
         let body = postcard::to_stdvec(datagram).ok()?;
-        let ciphertext = self.0.encrypt(&XNonce::from(nonce), &*body).ok()?;
+        let ciphertext = self.accepted().next()?.encrypt(&XNonce::from(nonce), &*body).ok()?;
         Some([&nonce[..], &ciphertext].concat())
     }
 
     /// Decrypts and decodes a datagram. Returns `None` if the cluster name or secret differs, or the bytes are not a valid datagram.
     pub(crate) fn decrypt(&self, ciphertext: &[u8]) -> Option<Datagram> {
         let (nonce, ciphertext) = ciphertext.split_first_chunk::<NONCE_BYTES>()?;
-        postcard::from_bytes(&self.0.decrypt(&XNonce::from(*nonce), ciphertext).ok()?).ok()
+        let body =
+            self.accepted().find_map(|cipher| cipher.decrypt(&XNonce::from(*nonce), ciphertext).ok())?;
+        postcard::from_bytes(&body).ok()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn rotation_keeps_neighbouring_steps_compatible() {
+        let (old, new): (&[u8], &[u8]) = (&[1; 32], &[2; 32]);
+        let ciphers = [(old, &[][..]), (old, &[new]), (new, &[old]), (new, &[])].map(|(current, further)| {
+            let secret = Secret::new([0; 32]).unwrap();
+            let cipher = Cipher::new("orders", Some(&secret));
+            secret.replace(current, further).unwrap();
+            cipher
+        });
+        let datagram =
+            Datagram::Joined { machine: MachineId(4), outcome: JoinOutcome::Redirect { leader: 5 } };
+        let arrives = |from: usize, to: usize| {
+            ciphers[to].decrypt(&ciphers[from].encrypt(&datagram).unwrap()).is_some()
+        };
+        assert!((0..3).all(|step| arrives(step, step + 1) && arrives(step + 1, step)));
+        assert!(!arrives(0, 3) && !arrives(3, 0));
+    }
 
     #[test]
     fn decrypt_requires_same_name_secret_and_intact_bytes() {

@@ -8,6 +8,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::pin::pin;
 use std::time::Duration;
 
+use credentials::LogThrottle;
 use futures::future::join;
 use quorate::transport::Secret;
 use quorate::transport::TransportError;
@@ -22,8 +23,10 @@ use crate::flags::{EngineChoice, Origin, Settings};
 
 /// Backoff after a failed attempt to publish this member's name and URLs.
 const ANNOUNCE_BACKOFF: Duration = Duration::from_millis(200);
-/// Interval at which the peer certificates are reloaded, so that renewals take effect.
-const TLS_RELOAD_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval at which the peer certificates and the peer secret are reloaded, so that rotations take effect.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
+/// Maximum number of different reload errors that are logged in an hour.
+const RELOAD_ERRORS_MAX: usize = 16;
 /// The file in the data directory that stores the member's [`Origin`].
 const ORIGIN: &str = "origin.json";
 
@@ -49,7 +52,7 @@ pub async fn run(settings: Settings) -> Result<(), String> {
         Tcp::listen(resolve(&settings.peer_address).await?).await.map_err(|error| with_name(&error))?;
     let secret = peer_secret(&settings, peers.local_addr()).map_err(|error| with_name(&error))?;
     let transport = peers.with_peers(origin.id, &origin.members);
-    let transport = secret.into_iter().fold(transport, Tcp::with_secret);
+    let transport = secret.clone().into_iter().fold(transport, Tcp::with_secret);
     let peer_tls = peer_tls(&settings).map_err(|error| with_name(&error))?;
     let transport = peer_tls.iter().fold(transport, Tcp::with_tls);
     let state = State::default();
@@ -57,9 +60,7 @@ pub async fn run(settings: Settings) -> Result<(), String> {
     let node = start_node(&settings, &origin, state, transport).map_err(|error| with_name(&error))?;
     let server =
         Server::with_config(node.clone(), watches, &settings.server).map_err(|error| with_name(&error))?;
-    if let Some(tls) = peer_tls {
-        tokio::spawn(node.supervise("the reloading of certificates", reload(tls)));
-    }
+    tokio::spawn(node.supervise("the reloading of credentials", reload(peer_tls, secret)));
     settings.retention.into_iter().for_each(|retention| server.retain(retention));
 
     let serve = async {
@@ -110,13 +111,19 @@ fn peer_tls(settings: &Settings) -> Result<Option<quorate::transport::Tls>, Tran
     ))
 }
 
-async fn reload(tls: quorate::transport::Tls) {
+async fn reload(tls: Option<quorate::transport::Tls>, secret: Option<Secret>) {
+    let mut errors = LogThrottle::new(RELOAD_ERRORS_MAX);
     loop {
-        sleep(TLS_RELOAD_INTERVAL).await;
-        if let Err(error) = tls.reload() {
-            tracing::warn!(
-                "the certificates for members were not reloaded, so the previous certificates are used: {error}"
-            );
+        sleep(RELOAD_INTERVAL).await;
+        let certificates = tls.iter().map(|tls| ("certificates", tls.reload()));
+        for (what, outcome) in certificates.chain(secret.iter().map(|secret| ("secrets", secret.reload()))) {
+            if let Err(error) = outcome
+                && errors.may_log(error.to_string()).is_some()
+            {
+                tracing::warn!(
+                    "the {what} for members were not reloaded, so the previous {what} are used: {error}"
+                );
+            }
         }
     }
 }

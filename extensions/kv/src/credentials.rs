@@ -9,13 +9,15 @@ use quorate::Tcp;
 #[cfg(not(feature = "tls"))]
 use quorate::client::Permission;
 use quorate::client::{ClientAccess, Secret};
+use quorate::health::Findings;
 #[cfg(not(feature = "tls"))]
 use quorate::transport::Address;
+#[cfg(feature = "tls")]
+use quorate::transport::{Tls, TransportError};
 #[cfg(not(feature = "tls"))]
 use tokio::net::TcpStream;
-use tokio::signal::unix::{SignalKind, signal};
 
-use crate::console;
+use crate::reload::Reloader;
 
 /// The command-line options for credentials.
 #[derive(Clone, Debug, Args)]
@@ -29,7 +31,12 @@ pub(crate) struct Credentials {
     /// The certificate of the CA that signs the members' certificates. SIGHUP reloads all 3 files.
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     pub tls_ca: Option<PathBuf>,
-    /// A file with a secret of at least 16 bytes that all members share. The secret authenticates members, but encrypts nothing.
+    /// Expects the members' certificates to name the host or IP address at which each is dialled, instead of node-ID.CLUSTER.quorate. Use it
+    /// with --seeds, which assigns IDs at run time. Every certificate of --tls-ca then passes as any member's. The same on every member.
+    #[arg(long, requires = "tls_cert")]
+    pub tls_verify_hosts: bool,
+    /// A file with a secret of at least 16 bytes that all members share. The secret authenticates members, and encrypts only gossip. A further
+    /// line `accept: SECRET` adds an accepted secret, for rotation. SIGHUP reloads the file.
     #[arg(long, value_name = "FILE")]
     pub secret_file: Option<PathBuf>,
     /// The PEM certificate for clients, for the name or IP address at which they reach this member. With it, --client-listen accepts only TLS.
@@ -39,6 +46,10 @@ pub(crate) struct Credentials {
     /// The private key of --client-tls-cert.
     #[arg(long, value_name = "FILE", requires = "client_tls_cert")]
     pub client_tls_key: Option<PathBuf>,
+    /// The certificate of the CA that clients trust. SIGHUP then refuses a --client-tls-cert that this CA has not signed. By default --tls-ca,
+    /// if --client-tls-cert is the file of --tls-cert.
+    #[arg(long, value_name = "FILE", requires = "client_tls_cert")]
+    pub client_tls_issuer: Option<PathBuf>,
 }
 
 /// The loaded credentials of a member.
@@ -47,9 +58,11 @@ pub(crate) struct LoadedCredentials {
     /// The secret that the members share.
     pub secret: Option<Secret>,
     #[cfg(feature = "tls")]
-    tls: Option<quorate::transport::Tls>,
+    tls: Option<Tls>,
     /// The TLS configuration of the ports for clients.
     pub client_tls: Option<ListenerTls>,
+    /// Reloads these credentials, and the passwords and secrets for clients.
+    pub reloader: Reloader,
 }
 
 #[cfg(feature = "tls")]
@@ -63,6 +76,10 @@ pub(crate) enum ListenerTls {}
 #[cfg(not(feature = "tls"))]
 impl ListenerTls {
     pub(crate) fn accept(&self, _: TcpStream) -> Ready<io::Result<(TcpStream, Option<Permission>)>> {
+        match *self {}
+    }
+
+    pub(crate) const fn check_health(&self, _: &mut Findings) {
         match *self {}
     }
 
@@ -97,33 +114,68 @@ impl Credentials {
     pub(crate) fn load(&self) -> Result<LoadedCredentials, String> {
         let secret = self.secret_file.as_ref().map(Secret::from_file).transpose();
         let secret = secret.map_err(|error| error.to_string())?;
+        let reloader = Reloader::default();
+        if let Some(secret) = &secret {
+            reloader.add_secret("--secret-file", secret.clone());
+        }
         #[cfg(feature = "tls")]
         {
-            let tls = match (&self.tls_cert, &self.tls_key, &self.tls_ca) {
-                (Some(certificate), Some(key), Some(authority)) => {
-                    Some(quorate::transport::Tls::from_files(certificate, key, authority))
-                }
-                _ => None,
-            };
-            let client_tls = self.client_tls_cert.as_ref().zip(self.client_tls_key.as_ref());
-            let client_tls = client_tls.map(|(certificate, key)| ListenerTls::from_files(certificate, key));
-            Ok(LoadedCredentials {
-                secret,
-                tls: tls.transpose().map_err(|error| error.to_string())?,
-                client_tls: client_tls.transpose().map_err(|error| error.to_string())?,
-            })
+            let tls = self.load_member_tls(&reloader).map_err(|error| error.to_string())?;
+            let client_tls = self.load_client_tls(&reloader).map_err(|error| error.to_string())?;
+            Ok(LoadedCredentials { secret, tls, client_tls, reloader })
         }
         #[cfg(not(feature = "tls"))]
         match [("--tls-cert", &self.tls_cert), ("--client-tls-cert", &self.client_tls_cert)]
             .into_iter()
             .find(|(_, file)| file.is_some())
         {
-            None => Ok(LoadedCredentials { secret, client_tls: None }),
+            None => Ok(LoadedCredentials { secret, client_tls: None, reloader }),
             Some((option, _)) => Err(format!(
                 "this kv was built without TLS; build it with the feature tls, or leave {option} out"
             )),
         }
     }
+}
+
+#[cfg(feature = "tls")]
+impl Credentials {
+    fn load_member_tls(&self, reloader: &Reloader) -> Result<Option<Tls>, TransportError> {
+        let (Some(certificate), Some(key), Some(authority)) = (&self.tls_cert, &self.tls_key, &self.tls_ca)
+        else {
+            return Ok(None);
+        };
+        let tls = Tls::from_files(certificate, key, authority)?;
+        let tls = if self.tls_verify_hosts { tls.naming_hosts() } else { tls };
+        let shared = tls.clone();
+        add_certificate(reloader, "members", move || shared.reload());
+        Ok(Some(tls))
+    }
+
+    fn load_client_tls(&self, reloader: &Reloader) -> Result<Option<ListenerTls>, TransportError> {
+        let (Some(certificate), Some(key)) = (&self.client_tls_cert, &self.client_tls_key) else {
+            return Ok(None);
+        };
+        let members_authority = self.tls_ca.as_ref().filter(|_| self.tls_cert == self.client_tls_cert);
+        let issuer = self.client_tls_issuer.as_ref().or(members_authority);
+        let tls = issuer
+            .into_iter()
+            .try_fold(ListenerTls::from_files(certificate, key)?, ListenerTls::issued_by)?;
+        let shared = tls.clone();
+        add_certificate(reloader, "clients", move || shared.reload());
+        Ok(Some(tls))
+    }
+}
+
+#[cfg(feature = "tls")]
+fn add_certificate(
+    reloader: &Reloader,
+    audience: &'static str,
+    reload: impl Fn() -> Result<(), TransportError> + Send + 'static,
+) {
+    reloader.add(audience, move || {
+        reload().map_err(|error| error.to_string())?;
+        Ok(format!("its certificate for {audience} was read again"))
+    });
 }
 
 impl LoadedCredentials {
@@ -159,47 +211,12 @@ impl LoadedCredentials {
         }
     }
 
-    /// Spawns a task that reloads the certificates on every SIGHUP. Fails if the signal handler cannot be installed.
-    pub(crate) fn reload_on_sighup(self, id: u64) -> Result<(), String> {
-        let mut hangups = signal(SignalKind::hangup())
-            .map_err(|error| format!("cannot install a signal handler: {error}"))?;
-        tokio::spawn(async move {
-            while hangups.recv().await.is_some() {
-                let reloaded = self.reload();
-                if reloaded.is_empty() {
-                    console::print(format_args!("node {id}: there are no certificates to reload"));
-                }
-                for (audience, outcome) in reloaded {
-                    match outcome {
-                        Ok(()) => console::print(format_args!(
-                            "node {id}: its certificate for {audience} was read again"
-                        )),
-                        Err(message) => console::warn(format_args!(
-                            "node {id}: for {audience}: {message}; it keeps the previous credentials"
-                        )),
-                    }
-                }
-            }
-        });
-        Ok(())
-    }
-
-    /// Reloads each certificate. Returns the audience of each certificate ("members" or "clients") with the result.
-    #[cfg_attr(
-        not(feature = "tls"),
-        allow(clippy::unused_self, reason = "with TLS there is something to read")
-    )]
-    fn reload(&self) -> Vec<(&'static str, Result<(), String>)> {
-        #[cfg(feature = "tls")]
-        {
-            let members = self.tls.as_ref().map(|tls| ("members", tls.reload()));
-            let clients = self.client_tls.as_ref().map(|tls| ("clients", tls.reload()));
-            let reloaded = members.into_iter().chain(clients);
-            reloaded
-                .map(|(audience, outcome)| (audience, outcome.map_err(|error| error.to_string())))
-                .collect()
+    /// Returns the health check that reports failed reloads and the certificate for clients. The transport reports its own certificates.
+    pub(crate) fn health_check(&self) -> impl Fn(&mut Findings) + Send + Sync + use<> {
+        let (reloader, client_tls) = (self.reloader.clone(), self.client_tls.clone());
+        move |findings| {
+            reloader.check_health(findings);
+            client_tls.iter().for_each(|tls| tls.check_health(findings));
         }
-        #[cfg(not(feature = "tls"))]
-        Vec::new()
     }
 }

@@ -55,6 +55,7 @@ mod console;
 mod credentials;
 mod member;
 mod protocol;
+mod reload;
 mod server;
 #[doc(hidden)] // public only for `tests/memory.rs`, which needs its own allocator
 pub mod state;

@@ -5,6 +5,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use credentials::RefusalLog;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
@@ -28,15 +29,21 @@ pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 impl PageTls {
-    /// Wraps `accept`, which performs the TLS handshake on a new connection, and fails if the client does not use TLS.
+    /// Wraps `accept`, which performs the TLS handshake on a new connection, and fails if the client does not use TLS. Failures are
+    /// logged, with a rate limit.
     pub fn new<T, F>(accept: impl Fn(TcpStream) -> F + Send + Sync + 'static) -> Self
     where
         T: AsyncRead + AsyncWrite + Send + Unpin + 'static,
         F: Future<Output = io::Result<T>> + Send + 'static,
     {
+        let refusals = Arc::new(RefusalLog::new("the status page"));
         Self(Arc::new(move |stream| {
+            let (from, refusals) = (stream.peer_addr().ok(), Arc::clone(&refusals));
             let accepting = accept(stream);
-            Box::pin(async { accepting.await.map(|stream| Box::new(stream) as Socket) })
+            Box::pin(async move {
+                let accepted = accepting.await.inspect_err(|error| refusals.record_tls(from, error));
+                accepted.map(|stream| Box::new(stream) as Socket)
+            })
         }))
     }
 

@@ -1,13 +1,15 @@
 //! [`PagePassword`], and HTTP authentication for the status page.
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use std::{fmt, fs, io};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use credentials::secret_list;
+use hmac::digest::CtOutput;
 use hmac::{Hmac, KeyInit, Mac};
 use hyper::Request;
 use hyper::header::AUTHORIZATION;
@@ -21,42 +23,83 @@ use sha2::Sha256;
 /// let config = StatusPageConfig::default().password(Some(PagePassword::new("open sesame")));
 /// ```
 #[derive(Clone)]
-pub struct PagePassword(Arc<IsRight>);
+pub struct PagePassword {
+    is_right: Arc<IsRight>,
+    file: Option<Arc<PasswordFile>>,
+}
 
 type IsRight = dyn Fn(&[u8]) -> bool + Send + Sync;
+/// The digest of a password. Digests are compared in constant time.
+type Digest = CtOutput<Hmac<Sha256>>;
+
+/// A password file, and the passwords that it held when it was last read.
+struct PasswordFile {
+    path: PathBuf,
+    accepted: Mutex<Vec<Digest>>,
+}
 
 impl PagePassword {
     /// Creates a password, of which only a digest is kept. An empty password rejects every client.
     pub fn new(password: impl AsRef<[u8]>) -> Self {
-        let digest = |password: &[u8]| Hmac::<Sha256>::new(&[0; 64].into()).chain_update(password).finalize();
         let expected = digest(password.as_ref());
-        // The digests are compared in constant time.
         Self::verified_by(move |given| digest(given) == expected)
     }
 
-    /// Reads the password from a file, and trims the surrounding white space.
+    /// Reads the password from a file, and trims the surrounding white space. Each further line that begins with `accept:` adds a password,
+    /// so that the password can be rotated. Clones share the passwords: keep a clone to [`reload`](Self::reload) them.
     ///
     /// # Errors
     /// The system's error, with the path; or [`InvalidData`](io::ErrorKind::InvalidData) if the file holds no password.
     pub fn from_file(path: impl AsRef<Path>) -> io::Result<Self> {
-        let refused = |kind, problem: &dyn fmt::Display| {
-            let path = path.as_ref().display();
-            io::Error::new(kind, format!("cannot read the page's password from {path}: {problem}"))
+        let path = path.as_ref().to_owned();
+        let file = Arc::new(PasswordFile { accepted: Mutex::new(read(&path)?), path });
+        let shared = Arc::clone(&file);
+        let is_right = move |given: &[u8]| {
+            shared.accepted.lock().unwrap_or_else(PoisonError::into_inner).contains(&digest(given))
         };
-        match fs::read(&path).map_err(|error| refused(error.kind(), &error))?.trim_ascii() {
-            [] => Err(refused(io::ErrorKind::InvalidData, &"it is empty")),
-            password => Ok(Self::new(password)),
-        }
+        Ok(Self { file: Some(file), ..Self::verified_by(is_right) })
+    }
+
+    /// Reads the file again. The next request needs one of the new passwords.
+    ///
+    /// # Errors
+    /// The errors of [`from_file`](Self::from_file); or [`Unsupported`](io::ErrorKind::Unsupported) if the password did not come from a file.
+    /// Nothing changes then.
+    pub fn reload(&self) -> io::Result<()> {
+        let Some(file) = &self.file else {
+            let problem = "the page's password did not come from a file, so it cannot be reloaded";
+            return Err(io::Error::new(io::ErrorKind::Unsupported, problem));
+        };
+        *file.accepted.lock().unwrap_or_else(PoisonError::into_inner) = read(&file.path)?;
+        Ok(())
     }
 
     /// Accepts every password for which `is_right` returns true, for a service with its own passwords. `is_right` should take constant time.
     pub fn verified_by(is_right: impl Fn(&[u8]) -> bool + Send + Sync + 'static) -> Self {
-        Self(Arc::new(is_right))
+        Self { is_right: Arc::new(is_right), file: None }
     }
 
     fn matches(&self, given: &[u8]) -> bool {
-        !given.is_empty() && (self.0)(given)
+        !given.is_empty() && (self.is_right)(given)
     }
+}
+
+fn digest(password: &[u8]) -> Digest {
+    Hmac::<Sha256>::new(&[0; 64].into()).chain_update(password).finalize()
+}
+
+/// Returns the digests of all passwords in a file.
+fn read(path: &Path) -> io::Result<Vec<Digest>> {
+    let refused = |kind, problem: &dyn fmt::Display| {
+        io::Error::new(kind, format!("cannot read the page's password from {}: {problem}", path.display()))
+    };
+    let content = fs::read(path).map_err(|error| refused(error.kind(), &error))?;
+    let (current, further) = secret_list::split(&content);
+    let digests = [current].into_iter().chain(further).map(|password| match password.trim_ascii() {
+        [] => Err(refused(io::ErrorKind::InvalidData, &"it is empty")),
+        password => Ok(digest(password)),
+    });
+    digests.collect()
 }
 
 impl fmt::Debug for PagePassword {
@@ -195,6 +238,22 @@ mod tests {
         fn parsed_password_is_shorter_than_header(scheme in "(Basic|Bearer|) ?", rest in vec(any::<u8>(), 0..60)) {
             let header = [scheme.as_bytes(), &rest].concat();
             prop_assert!(parse_authorization(&header).is_none_or(|given| given.len() < header.len()));
+        }
+    }
+
+    #[test]
+    fn reload_changes_all_clones_unless_file_is_invalid() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, "old\n").unwrap();
+        let password = PagePassword::from_file(&file).unwrap();
+        for (content, is_valid, accepted) in [
+            ("old\naccept: new\n", true, [true, true]),
+            ("new\n", true, [false, true]),
+            ("old\naccept:\n", false, [false, true]),
+        ] {
+            fs::write(&file, content).unwrap();
+            assert_eq!(password.clone().reload().is_ok(), is_valid);
+            assert_eq!([b"old", b"new"].map(|given| password.matches(given)), accepted, "{content}");
         }
     }
 

@@ -47,7 +47,7 @@ fn hello_with_secret_and_proof_match_golden_bytes() {
     let hello = hello().with_proof([0xab; NONCE_BYTES]).encode();
     assert_eq!(hex(&hello[61..]), format!("0300000002000000{}", "ab".repeat(32)));
     let secret = Secret::new("sixteen bytes ok").unwrap();
-    let proof = secret.key(false).proof(Side::Caller, &hello, b"the answer");
+    let proof = secret.proving_key(false).proof(Side::Caller, &hello, b"the answer");
     let bytes = FrameEncoder::new().encode_frame(Kind::Proof, Bytes::copy_from_slice(&proof));
     let expected = "
         71460006 01000000 20000000 00000000 00000000 00000000 cdc66287 b8d22b2a

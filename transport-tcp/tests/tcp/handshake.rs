@@ -96,14 +96,22 @@ async fn own_node_id_is_refused() {
         let mut raw_peer = RawPeer::dial_with_hello(address, &hello([1, 1], &twin, 1)).await;
         let refusal = raw_peer.read_frame().await.unwrap();
         assert_eq!(refusal.kind, REFUSAL);
-        assert!(String::from_utf8_lossy(&refusal.head).contains("two processes call themselves node 1"));
+        let both_addresses = format!("two processes call themselves node 1, at {address} and at 127.0.0.1:");
+        assert!(String::from_utf8_lossy(&refusal.head).contains(&both_addresses));
         raw_peer.wait_closed().await;
     }
-    // The member also dials itself as node 2, which causes the same refusal.
     let later = a.events_within(QUIET_PERIOD).await;
-    let reports =
-        later.iter().filter(|event| matches!(event, TransportEvent::Refused { peer: Some(NodeId(1)), .. }));
-    assert_eq!(reports.count(), 1, "{later:?}");
+    let is_about_twin = |event: &&TransportEvent| matches!(event, TransportEvent::Refused { reason, .. } if reason.contains("two processes"));
+    assert_eq!(later.iter().filter(is_about_twin).count(), 1, "{later:?}");
+}
+
+#[tokio::test]
+async fn own_address_given_for_peer_is_reported_as_such() {
+    let a = listen().await;
+    let address = a.local_addr();
+    let mut a = Member::start(a, &identity(1), &[(2, address)], config());
+    let (_, reason) = a.refusal().await;
+    assert!(reason.starts_with("node 1 reached itself at the address of node 2"), "{reason}");
 }
 
 #[tokio::test]

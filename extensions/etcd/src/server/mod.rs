@@ -1,7 +1,6 @@
 //! [`Server`]: accepts client connections, and routes gRPC and plain HTTP requests on the same port.
 
 mod buffered_stream;
-mod common_name;
 mod compaction;
 mod http;
 mod timekeeping;
@@ -25,7 +24,7 @@ use quorate::Node;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::{Code, Status};
@@ -60,6 +59,8 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
 /// Timeout of the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval at which a port reloads its certificates even without new connections, so that a renewal clears the health problem.
+const TLS_RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// Time that clients have to receive pending responses after the node has stopped.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval at which the leader checks for learners to promote.
@@ -139,6 +140,11 @@ impl Server {
     pub async fn accept_for(&self, listener: TcpListener, services: PortServices, tls: Option<Tls>) {
         let mut stopped = pin!(stopped(self.member.availability()));
         let mut clients = JoinSet::new();
+        let _certificates = tls
+            .clone()
+            .map(|tls| self.member.node().add_health_check(move |findings| tls.check_health(findings)));
+        let mut reloads = interval(TLS_RELOAD_INTERVAL);
+        reloads.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 () = &mut stopped => break,
@@ -150,6 +156,7 @@ impl Server {
                     }
                 },
                 Some(_) = clients.join_next() => {}
+                _ = reloads.tick(), if tls.is_some() => tls.iter().for_each(Tls::reload),
             }
         }
         while clients.join_next().await.is_some() {}
@@ -169,13 +176,9 @@ async fn handle_connection(stream: TcpStream, member: Member, services: PortServ
     // Responses are small, and clients wait for each.
     let _ = stream.set_nodelay(true);
     let Some(tls) = tls else { return serve(stream, member, services, None).await };
-    match timeout(HANDSHAKE_TIMEOUT, tls.acceptor().accept(stream)).await {
-        Ok(Ok(stream)) => {
-            let user = tls.user(stream.get_ref().1).map(Arc::from);
-            serve(stream, member, services, user).await;
-        }
-        Ok(Err(error)) => tracing::debug!("the TLS handshake with a client failed: {error}"),
-        Err(_) => {}
+    if let Ok(Some(stream)) = timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
+        let user = tls.user(stream.get_ref().1).map(Arc::from);
+        serve(stream, member, services, user).await;
     }
 }
 

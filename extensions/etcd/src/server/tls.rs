@@ -1,20 +1,27 @@
 //! [`Tls`]: TLS for the client ports.
 
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use credentials::tls::{Certificate, authorities, callers, read};
+use consensus_api::health::Findings;
+use credentials::tls::{
+    Certificate, CertificateAudit, CertificateUsage, Source, authorities, callers, common_name,
+};
+use credentials::{LogThrottle, RefusalLog};
 use quorate::transport::TransportError;
+use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::{ServerConfig, ServerConnection};
-
-use crate::server::common_name::common_name;
+use tokio_rustls::server::TlsStream;
 
 /// The ALPN protocols. gRPC needs `h2`.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
+/// Maximum number of different reload errors that are logged in an hour.
+const RELOAD_ERRORS_MAX: usize = 16;
 
 /// TLS 1.3 for a client port. The files are read again for each connection, so that renewed certificates take effect immediately.
+/// A certificate that has expired or is not valid yet does not replace the certificate in use.
 #[derive(Clone, Debug)]
 pub struct Tls {
     shared: Arc<Shared>,
@@ -23,12 +30,27 @@ pub struct Tls {
 
 #[derive(Debug)]
 struct Shared {
-    certificate: PathBuf,
-    key: PathBuf,
+    files: Files,
+    /// The result of the last successful read of the files.
+    loaded: Mutex<Loaded>,
+    reload_errors: Mutex<LogThrottle<String>>,
+    refusals: RefusalLog,
+}
+
+#[derive(Debug)]
+struct Files {
+    certificate: Source,
+    key: Source,
     /// The authority that signs client certificates. If `None`, clients need no certificate.
-    authority: Option<PathBuf>,
-    /// The configuration from the last successful read of the files.
-    config: Mutex<Arc<ServerConfig>>,
+    authority: Option<Source>,
+}
+
+#[derive(Debug)]
+struct Loaded {
+    config: Arc<ServerConfig>,
+    audit: CertificateAudit,
+    /// Whether the clients' authority has signed the member's certificate too.
+    is_signed_by_authority: bool,
 }
 
 impl Tls {
@@ -41,10 +63,17 @@ impl Tls {
         key: impl Into<PathBuf>,
         authority: Option<PathBuf>,
     ) -> Result<Self, TransportError> {
-        let (certificate, key) = (certificate.into(), key.into());
-        let config = Mutex::new(load(&certificate, &key, authority.as_ref())?);
-        let shared = Arc::new(Shared { certificate, key, authority, config });
-        Ok(Self { shared, names_users: false })
+        let (certificate, key) = (Source::File(certificate.into()), Source::File(key.into()));
+        let files = Files { certificate, key, authority: authority.map(Source::File) };
+        let loaded = files.load(false)?;
+        loaded.audit.warn();
+        let shared = Shared {
+            files,
+            loaded: Mutex::new(loaded),
+            reload_errors: Mutex::new(LogThrottle::new(RELOAD_ERRORS_MAX)),
+            refusals: RefusalLog::new("the client port"),
+        };
+        Ok(Self { shared: Arc::new(shared), names_users: false })
     }
 
     /// Authenticates a client without a token as the user in its certificate's common name.
@@ -58,35 +87,62 @@ impl Tls {
         common_name(connection.peer_certificates().filter(|_| self.names_users)?.first()?)
     }
 
-    /// Returns the acceptor for the next connection. Files that are being replaced may not match briefly.
-    /// The previous configuration is then used.
-    pub(crate) fn acceptor(&self) -> TlsAcceptor {
-        let Shared { certificate, key, authority, config } = &*self.shared;
-        let mut config = config.lock().unwrap_or_else(PoisonError::into_inner);
-        match load(certificate, key, authority.as_ref()) {
-            Ok(reloaded) => *config = reloaded,
-            Err(error) => tracing::warn!(
+    /// Reloads the files, and runs the TLS handshake. Logs a failed handshake and returns `None`.
+    pub(crate) async fn accept(&self, stream: TcpStream) -> Option<TlsStream<TcpStream>> {
+        self.reload();
+        let (from, config) = (stream.peer_addr().ok(), Arc::clone(&lock(&self.shared.loaded).config));
+        let accepted = TlsAcceptor::from(config).accept(stream).await;
+        accepted.inspect_err(|error| self.shared.refusals.record_tls(from, error)).ok()
+    }
+
+    /// Reads the files again. Files that are being replaced may not match briefly. The previous configuration then stays in use.
+    pub(crate) fn reload(&self) {
+        let Shared { files, loaded, reload_errors, .. } = &*self.shared;
+        // If the authority has signed the certificate in use, then clients probably trust only that authority.
+        let requires_issuer = lock(loaded).is_signed_by_authority;
+        match files.load(requires_issuer).and_then(|next| next.audit.check().map(|()| next)) {
+            Ok(next) => *lock(loaded) = next,
+            Err(error) if lock(reload_errors).may_log(error.to_string()).is_some() => tracing::warn!(
                 "the certificates for clients were not reloaded, so the previous certificates are used: {error}"
             ),
+            Err(_) => {}
         }
-        TlsAcceptor::from(config.clone())
+    }
+
+    /// Adds the certificates in use to a health check.
+    pub(crate) fn check_health(&self, findings: &mut Findings) {
+        lock(&self.shared.loaded).audit.report(findings);
     }
 }
 
-fn load(
-    certificate: &Path,
-    key: &Path,
-    authority: Option<&PathBuf>,
-) -> Result<Arc<ServerConfig>, TransportError> {
-    let member_certificate = Certificate::parse(&read(certificate)?, &read(key)?, "the member's")?;
-    let callers = match authority {
-        Some(file) => callers(
-            authorities(&read(file)?, "give the authority that signs the clients' certificates")?,
-            false,
-        )?,
-        None => WebPkiClientVerifier::no_client_auth(),
-    };
-    let mut config = member_certificate.server(callers, PROTOCOLS[0])?;
-    Arc::make_mut(&mut config).alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
-    Ok(config)
+impl Files {
+    /// Reads the files. With `requires_issuer`, the audit fails unless the clients' authority has signed the member's certificate.
+    fn load(&self, requires_issuer: bool) -> Result<Loaded, TransportError> {
+        let certificate = Certificate::parse(&self.certificate.read()?, &self.key.read()?, "the member's")?;
+        let mut audit = CertificateAudit::default();
+        audit.add_certificate(&certificate, &self.certificate);
+        let (mut verifier, mut is_signed_by_authority) = (WebPkiClientVerifier::no_client_auth(), false);
+        if let Some(authority) = &self.authority {
+            let content = authority.read()?;
+            verifier = callers(
+                authorities(&content, "give the authority that signs the clients' certificates")?,
+                false,
+            )?;
+            audit.add_authorities(&content, authority);
+            let mut with_issuer = audit.clone();
+            with_issuer.require_issuer(&certificate, CertificateUsage::Server, &content, authority);
+            is_signed_by_authority = with_issuer.check().is_ok();
+            if requires_issuer {
+                audit = with_issuer;
+            }
+        }
+        let mut config = certificate.server(verifier, PROTOCOLS[0])?;
+        Arc::make_mut(&mut config).alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
+        Ok(Loaded { config, audit, is_signed_by_authority })
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // A panic cannot leave a value half-changed, so poisoning is ignored.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -175,3 +175,34 @@ async fn config_option_out_of_range_is_rejected() {
     let error = Server::with_config(node, State::default().watches(), &config).err().unwrap().to_string();
     assert!(["bcrypt_cost", "99", "31"].iter().all(|part| error.contains(part)), "{error}");
 }
+
+#[tokio::test]
+async fn unusable_certificate_does_not_replace_certificate_in_use() {
+    let authority = Authority::default();
+    let (tls, directory) = mutual_tls(&authority);
+    let (node, address) = serve(PortServices::Everything, Some(tls)).await;
+    let until = |year| {
+        authority.issue_with(&["localhost"], |params| params.not_after = rcgen::date_time_ymd(year, 1, 1))
+    };
+    let foreign = signed(&Authority::default(), "member");
+    for ([certificate, key], expected_year) in
+        [(until(3000), 3000), (until(2020), 3000), (foreign, 3000), (until(3001), 3001)]
+    {
+        std::fs::write(directory.path().join("own.pem"), certificate).unwrap();
+        std::fs::write(directory.path().join("key.pem"), key).unwrap();
+        connect(address, &authority, Some("client")).await.unwrap();
+        let expected = rcgen::date_time_ymd(expected_year, 1, 1).unix_timestamp().unsigned_abs() * 1000;
+        let reported = async {
+            loop {
+                let certificates = node.health_report().await.unwrap().certificates;
+                if certificates.len() == 2 && certificates[0].not_after.0 == expected {
+                    return;
+                }
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        timeout(Duration::from_secs(60), reported)
+            .await
+            .expect("the certificate and its authority are reported");
+    }
+}

@@ -34,7 +34,8 @@ pub(crate) async fn run(options: &AdminOptions) -> Result<(), String> {
         None => send_request(stream, password, &words).await,
         Some(tls) => {
             let address = endpoint.parse::<Address>().map_err(|error| no_response(&error))?;
-            let stream = tls.connect(stream, &address).await.map_err(|error| no_response(&error))?;
+            let stream = tls.connect(stream, &address).await;
+            let stream = stream.map_err(|error| format!("the handshake with {endpoint} failed: {error}"))?;
             send_request(stream, password, &words).await
         }
     };

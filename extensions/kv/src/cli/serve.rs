@@ -78,6 +78,7 @@ pub(crate) async fn run_one(options: NodeOptions, joins: bool) -> Result<(), Str
     let with_node_id =
         |message: String| options.id.map_or(message.clone(), |id| format!("node {id}: {message}"));
     let credentials = options.credentials.load().map_err(with_node_id)?;
+    credentials.reloader.reload_on_sighup()?;
     let peer_listener = Tcp::listen(&options.peer_listen).await.map_err(|error| error.to_string())?;
     let (cluster, listen) = (&options.common.cluster, peer_listener.local_addr());
     let discovered = options.discovery.find(cluster, listen, &options.data, &credentials).await?;
@@ -113,7 +114,6 @@ pub(crate) async fn run_one(options: NodeOptions, joins: bool) -> Result<(), Str
         None if !joins => warn_if_peers_differ(&status, &peers),
         None => {}
     }
-    credentials.reload_on_sighup(id.0)?;
     console::print(format_args!(
         "node {id} of cluster {} serves on {} (engine {}, data in {})",
         options.common.cluster,

@@ -8,11 +8,16 @@ use quorate::config::ClientListenerConfig;
 use quorate::{ClientListener, Node};
 
 use crate::protocol::limits::Limits;
+use crate::reload::Reloader;
 use crate::state::store::Store;
 
 /// The command-line options for the secrets of the client port.
 #[derive(Clone, Default, Debug, Args)]
+#[allow(clippy::struct_field_names, reason = "the fields are the names of the options")]
 pub(crate) struct ClientSecrets {
+    /// A file with the secret for monitoring, of at least 16 bytes. The secret permits `quorate status` and reads, but no change.
+    #[arg(long, value_name = "FILE")]
+    pub client_read_secret_file: Option<PathBuf>,
     /// A file with the secret for `kv client`, of at least 16 bytes. The secret permits reads and writes.
     #[arg(long, value_name = "FILE")]
     pub client_secret_file: Option<PathBuf>,
@@ -24,21 +29,32 @@ pub(crate) struct ClientSecrets {
 impl ClientSecrets {
     /// Returns whether clients need a secret.
     pub(crate) const fn are_required(&self) -> bool {
-        self.client_secret_file.is_some() || self.client_admin_secret_file.is_some()
+        self.client_read_secret_file.is_some()
+            || self.client_secret_file.is_some()
+            || self.client_admin_secret_file.is_some()
     }
 
-    /// Reads the secret files. An error names the file and the fault.
-    pub(crate) fn load(&self) -> Result<ClientAccess, String> {
+    /// Reads the secret files, and adds them to `reloader`. An error names the file and the fault.
+    pub(crate) fn load(&self, reloader: &Reloader) -> Result<ClientAccess, String> {
         let files = [
-            (Permission::Write, &self.client_secret_file),
-            (Permission::Administer, &self.client_admin_secret_file),
+            (Permission::Read, "--client-read-secret-file", &self.client_read_secret_file),
+            (Permission::Write, "--client-secret-file", &self.client_secret_file),
+            (Permission::Administer, "--client-admin-secret-file", &self.client_admin_secret_file),
         ];
         let mut access = ClientAccess::default();
-        for (permission, file) in files {
-            if let Some(file) = file {
-                access =
-                    access.secret(permission, Secret::from_file(file).map_err(|error| error.to_string())?);
-            }
+        for (permission, option, file) in files {
+            let Some(file) = file else {
+                access = access.credential_name(
+                    permission,
+                    format!("a secret, and restart the member with that secret in {option}"),
+                );
+                continue;
+            };
+            let secret = Secret::from_file(file).map_err(|error| error.to_string())?;
+            reloader.add_secret(option, secret.clone());
+            access = access
+                .secret(permission, secret)
+                .credential_name(permission, format!("the secret in the member's {option}"));
         }
         Ok(access)
     }

@@ -49,7 +49,7 @@ impl Http {
     ) -> Result<Vec<StatusPage>, String> {
         // The page suggests commands for an operator on this machine.
         let endpoint = client.replace("0.0.0.0:", "127.0.0.1:");
-        let requires_password = passwords.are_required();
+        let requires_password = passwords.protect_page();
         let password = PagePassword::verified_by(move |given| passwords.is_known(given));
         let config = StatusPageConfig::default()
             .hosts(self.hosts)

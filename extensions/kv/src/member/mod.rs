@@ -101,7 +101,11 @@ impl Member {
         serving: oneshot::Sender<Node<Store>>,
         stop: &watch::Sender<bool>,
     ) -> Result<(), Box<dyn Error>> {
-        let (passwords, access) = (self.common.passwords.load()?, self.common.client_secrets.load()?);
+        let reloader = &self.credentials.reloader;
+        let (passwords, access) = (self.common.passwords.load()?, self.common.client_secrets.load(reloader)?);
+        passwords.add_to(reloader);
+        reloader.set_node(self.id);
+        let credentials_check = self.credentials.health_check();
         let (limits, warnings) = self.common.limits.effective();
         warnings.iter().for_each(|message| console::warn(format_args!("node {}: {message}", self.id)));
         let socket = reserve(&self.listen).await?;
@@ -115,6 +119,7 @@ impl Member {
         let (redis_address, client_address, http) =
             (self.listen.clone(), self.client_listen.clone(), self.http.clone());
         let node = self.start_node()?;
+        let _credentials_check = node.add_health_check(credentials_check);
         let client_listener = match client_address {
             Some(address) => Some(client_port::open(&address, node.clone(), &limits, access).await?),
             None => None,
@@ -158,6 +163,7 @@ impl Member {
         // The libraries log their own warnings about these ports.
         let mut library_ports: Vec<_> = [self.http.address.as_ref(), self.http.https.as_ref()]
             .into_iter()
+            .filter(|_| self.common.passwords.http_password_file.is_none())
             .filter_map(open_password_port)
             .collect();
         library_ports.extend(open_port(self.client_listen.as_ref(), requires_secret, "--client-secret-file"));

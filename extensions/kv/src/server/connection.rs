@@ -70,8 +70,6 @@ pub(crate) enum CloseReason {
          raise --answers-bytes-max"
     )]
     Stalled,
-    #[error("its TLS handshake failed: {0}")]
-    TlsHandshake(io::Error),
     #[error("it did not complete the TLS handshake and authenticate within 10 s")]
     Unauthenticated,
     #[error(

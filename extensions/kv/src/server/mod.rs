@@ -19,6 +19,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 
+use credentials::RefusalLog;
 use quorate::Node;
 use quorate::client::enable_keepalive;
 use tokio::io::AsyncWriteExt;
@@ -64,6 +65,7 @@ pub(crate) struct Server {
     pub denied: AtomicU64,
     disconnect_log: LogThrottle,
     denied_log: LogThrottle,
+    tls_refusals: RefusalLog,
 }
 
 /// Limits a kind of log line to 1 per [`LOG_INTERVAL`]. Holds the time of the last line.
@@ -98,6 +100,7 @@ impl Server {
             denied: AtomicU64::new(0),
             disconnect_log: LogThrottle::default(),
             denied_log: LogThrottle::default(),
+            tls_refusals: RefusalLog::new("the TLS port for Redis clients"),
         }
     }
 
@@ -218,8 +221,9 @@ async fn serve_tls_client(
     session: Session,
 ) -> Result<(), CloseReason> {
     stream.readable().await?; // an idle client must not queue for the handshake lock
+    let client = stream.peer_addr().ok();
     let accepted = throttled(&server.handshakes, tls.accept(stream)).await;
-    let (stream, _) = accepted.map_err(CloseReason::TlsHandshake)?;
+    let (stream, _) = accepted.inspect_err(|error| server.tls_refusals.record_tls(client, error))?;
     if session.permission.is_some() {
         server.unauthenticated.remove(session.id);
     }

@@ -1,15 +1,19 @@
 //! [`Passwords`]: authentication on the Redis port, with AUTH or HELLO.
 //!
 //! There are 2 users. `default`, which Redis clients use if they name no user, may read and write. `admin` may also send ADMIN. If only 1
-//! password is set, both users have that password and all permissions.
+//! password is set, both users have that password and all permissions. The password of the status page belongs to no user.
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use clap::Args;
+use credentials::secret_list;
 use hmac::{Hmac, KeyInit, Mac};
 use quorate::client::Permission;
 use sha2::Sha256;
+
+use crate::reload::Reloader;
 
 /// The command-line options for passwords.
 #[derive(Clone, Default, Debug, Args)]
@@ -17,44 +21,58 @@ pub(crate) struct PasswordOptions {
     /// The password for Redis clients. Other users of this machine can see a command line; prefer --requirepass-file.
     #[arg(long, value_name = "PASSWORD", value_parser = Password::parse, conflicts_with = "requirepass_file")]
     pub requirepass: Option<Password>,
-    /// A file whose only line is the password for Redis clients.
+    /// A file whose first line is the password for Redis clients. A further line `accept: PASSWORD` adds a password, for rotation. SIGHUP reloads
+    /// all password files.
     #[arg(long, value_name = "FILE")]
     pub requirepass_file: Option<PathBuf>,
     /// The password of the user `admin`. If it is set, only that user may send ADMIN. Otherwise every authenticated client may.
     #[arg(long, value_name = "PASSWORD", value_parser = Password::parse, conflicts_with = "adminpass_file")]
     pub adminpass: Option<Password>,
-    /// A file whose only line is the password of the user `admin`.
+    /// A file whose first line is the password of the user `admin`.
     #[arg(long, value_name = "FILE")]
     pub adminpass_file: Option<PathBuf>,
+    /// A file whose first line is a password for the status page and /metrics. The password permits no Redis command.
+    #[arg(long, value_name = "FILE")]
+    pub http_password_file: Option<PathBuf>,
 }
 
 impl PasswordOptions {
     /// Returns the passwords from the command line or from their files. An error names the file and the fault.
     pub(crate) fn load(&self) -> Result<Passwords, String> {
-        let load_one = |inline: &Option<Password>, file: &Option<PathBuf>| match file {
-            Some(file) => read(file).map(|password| Some(Password::new(&password))),
-            None => Ok(inline.clone()),
-        };
         Ok(Passwords {
-            default: load_one(&self.requirepass, &self.requirepass_file)?,
-            admin: load_one(&self.adminpass, &self.adminpass_file)?,
+            default: Accepted::load(self.requirepass.as_ref(), self.requirepass_file.as_deref())?,
+            admin: Accepted::load(self.adminpass.as_ref(), self.adminpass_file.as_deref())?,
+            page: Accepted::load(None, self.http_password_file.as_deref())?,
         })
     }
 }
 
-/// Reads a password file, which must have a single line. An error names the file and the fault.
+/// Returns the current password of a password file. An error names the file and the fault.
 pub(crate) fn read(path: &Path) -> Result<String, String> {
+    Ok(read_all(path)?.swap_remove(0))
+}
+
+/// Returns the current password of a password file, followed by the further accepted passwords.
+fn read_all(path: &Path) -> Result<Vec<String>, String> {
     let invalid = |problem: &str| format!("cannot take the password from {}: {problem}", path.display());
     let bytes =
         fs::read(path).map_err(|error| invalid(&format!("{error}; correct its path or its rights")))?;
-    let line =
-        str::from_utf8(trim(&bytes)).map_err(|_| invalid("it is no text in UTF-8; save it as such"))?;
-    match line {
-        "" => Err(invalid("it is empty; write the password into it")),
-        line if line.contains(['\r', '\n', '\0']) => {
-            Err(invalid("it has more than one line of text; is it the right file?"))
-        }
-        line => Ok(line.to_owned()),
+    let (current, further) = secret_list::split(&bytes);
+    let parts = [current].into_iter().chain(further.into_iter().map(<[u8]>::trim_ascii_start));
+    parts.map(|part| only_line(part).map(str::to_owned).map_err(invalid)).collect()
+}
+
+/// Returns the only line of `part` that is not blank. Blanks within that line belong to the password.
+fn only_line(part: &[u8]) -> Result<&str, &'static str> {
+    let text = str::from_utf8(trim(part)).map_err(|_| "it is no text in UTF-8; save it as such")?;
+    let has_line_breaks = text.contains(['\r', '\n']);
+    let mut lines = text.split(['\r', '\n']).filter(|line| !(has_line_breaks && line.trim().is_empty()));
+    match (lines.next(), lines.next()) {
+        (None | Some(""), _) => Err("it is empty; write the password into it"),
+        (Some(line), None) if !line.contains('\0') => Ok(line),
+        _ => Err(
+            "it has more than one line of text; is it the right file? A further password begins with `accept:`",
+        ),
     }
 }
 
@@ -100,14 +118,72 @@ fn digest(password: &[u8]) -> Hmac<Sha256> {
     Hmac::<Sha256>::new(&[0; 64].into()).chain_update(trim(password))
 }
 
-/// The passwords of a member's users.
+/// The accepted passwords of a user, or of the status page. Clones share them.
+#[derive(Clone, Debug)]
+struct Accepted {
+    file: Option<PathBuf>,
+    passwords: Arc<Mutex<Vec<Password>>>,
+}
+
+impl Accepted {
+    /// Returns the passwords in `file`, or else the `inline` password. Returns `None` if neither is given.
+    fn load(inline: Option<&Password>, file: Option<&Path>) -> Result<Option<Self>, String> {
+        let passwords = match (file, inline) {
+            (Some(file), _) => read_digests(file)?,
+            (None, Some(inline)) => vec![inline.clone()],
+            (None, None) => return Ok(None),
+        };
+        Ok(Some(Self { file: file.map(Path::to_owned), passwords: Arc::new(Mutex::new(passwords)) }))
+    }
+
+    fn matches(&self, given: &[u8]) -> bool {
+        self.passwords
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .iter()
+            .any(|password| password.matches(given))
+    }
+
+    /// Adds the file of the command-line `option`, if any, to `reloader`.
+    fn add_to(&self, reloader: &Reloader, option: &'static str) {
+        let Self { file: Some(file), passwords } = self.clone() else { return };
+        reloader.add(option, move || {
+            let digests = read_digests(&file)?;
+            let message = format!("{option} was read again; accepted passwords: {}", digests.len());
+            *passwords.lock().unwrap_or_else(PoisonError::into_inner) = digests;
+            Ok(message)
+        });
+    }
+}
+
+fn read_digests(file: &Path) -> Result<Vec<Password>, String> {
+    Ok(read_all(file)?.iter().map(|password| Password::new(password)).collect())
+}
+
+/// The passwords of a member's users and of its status page. Clones share them.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Passwords {
-    default: Option<Password>,
-    admin: Option<Password>,
+    default: Option<Accepted>,
+    admin: Option<Accepted>,
+    page: Option<Accepted>,
 }
 
 impl Passwords {
+    /// Adds the password files to `reloader`.
+    pub(crate) fn add_to(&self, reloader: &Reloader) {
+        let options = ["--requirepass-file", "--adminpass-file", "--http-password-file"];
+        for (accepted, option) in [&self.default, &self.admin, &self.page].into_iter().zip(options) {
+            if let Some(accepted) = accepted {
+                accepted.add_to(reloader, option);
+            }
+        }
+    }
+
+    /// Returns whether readers of the status page must authenticate.
+    pub(crate) const fn protect_page(&self) -> bool {
+        self.are_required() || self.page.is_some()
+    }
+
     /// Returns whether clients must authenticate.
     pub(crate) const fn are_required(&self) -> bool {
         self.default.is_some() || self.admin.is_some()
@@ -118,9 +194,9 @@ impl Passwords {
         (!self.are_required()).then_some(Permission::Administer)
     }
 
-    /// Returns whether `given` is the password of any user.
+    /// Returns whether `given` is a password of any user or of the status page.
     pub(crate) fn is_known(&self, given: &[u8]) -> bool {
-        [&self.default, &self.admin].into_iter().flatten().any(|password| password.matches(given))
+        [&self.default, &self.admin, &self.page].into_iter().flatten().any(|password| password.matches(given))
     }
 
     /// Returns the permission of `user`, or `None` if the user is unknown or the password is wrong.
@@ -144,7 +220,10 @@ mod tests {
     use super::*;
 
     fn passwords(default: Option<&str>, admin: Option<&str>) -> Passwords {
-        Passwords { default: default.map(Password::new), admin: admin.map(Password::new) }
+        let inline = |password: Option<&str>| {
+            Accepted::load(password.map(Password::new).as_ref(), None).expect("no file is read")
+        };
+        Passwords { default: inline(default), admin: inline(admin), page: None }
     }
 
     #[test]
@@ -187,11 +266,20 @@ mod tests {
             fs::write(&directory, bytes).expect("a file can be written");
             read(&directory)
         };
-        for text in ["se same", "se same\n", "se same\r\n", "\u{feff}se same\n"] {
+        for text in [
+            "se same",
+            "se same\n",
+            "se same\r\n",
+            "\u{feff}se same\n",
+            "se same\n \t\n",
+            "se same\naccept: b\n",
+        ] {
             assert_eq!(saved(text.as_bytes()).as_deref(), Ok("se same"), "{text:?}");
         }
+        assert_eq!(saved(b" blanks \n").as_deref(), Ok(" blanks "));
         for (bytes, words) in [
             (&b"\r\n"[..], "it is empty"),
+            (b"one\naccept: \n", "it is empty"),
             (b"one\ntwo", "more than one line"),
             (b"\xff\xfes\0e\0", "no text in UTF-8"),
             (b"s\0e\0", "more than one line"),

@@ -28,6 +28,7 @@ mod proxy;
 mod read_levels;
 mod refusals;
 mod replacement;
+mod rotation;
 mod status_page;
 mod stopped;
 mod three_nodes;

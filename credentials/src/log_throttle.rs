@@ -13,7 +13,7 @@ const WAIT_MAX: Duration = Duration::from_secs(60 * 60);
 
 /// Rate limiter for log lines, by subject. The first event is logged at once; repetitions after 1, 2, 4, ... minutes, and finally hourly.
 #[derive(Debug)]
-pub(crate) struct LogThrottle<K> {
+pub struct LogThrottle<K> {
     logged: HashMap<K, Logged>,
     subjects_max: usize,
 }
@@ -28,12 +28,12 @@ struct Logged {
 
 impl<K: Eq + Hash> LogThrottle<K> {
     /// Creates a throttle for at most `subjects_max` subjects. While all of them are recent, events of further subjects are not logged.
-    pub(crate) fn new(subjects_max: usize) -> Self {
+    pub fn new(subjects_max: usize) -> Self {
         Self { logged: HashMap::new(), subjects_max }
     }
 
     /// Returns `Some` if the event should be logged now, with the number of repetitions suppressed since the last log line.
-    pub(crate) fn may_log(&mut self, subject: K) -> Option<u64> {
+    pub fn may_log(&mut self, subject: K) -> Option<u64> {
         self.may_log_at(subject, Instant::now())
     }
 

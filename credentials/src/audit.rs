@@ -1,0 +1,217 @@
+//! [`CertificateAudit`]: the validity of the certificates in a TLS configuration.
+
+use std::time::Duration;
+
+use consensus_api::health::{CertificateValidity, Condition, Findings, ProblemKind};
+use consensus_api::{LogTime, TransportError};
+use tokio_rustls::rustls::client::verify_server_cert_signed_by_trust_anchor;
+use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
+use tokio_rustls::rustls::server::ParsedCertificate;
+use tokio_rustls::rustls::{CertificateError, Error};
+
+use crate::printable::printable;
+use crate::tls::{self, Certificate, Source};
+use crate::{pem, x509};
+
+/// The validity periods of the certificates in a TLS configuration, and the first fault for which a peer would reject them.
+///
+/// A reload must [`check`](Self::check) the audit, because working certificates are in use. A start only [warns](Self::warn), because a
+/// running node can reload its certificates.
+#[derive(Clone, Default, Debug)]
+pub struct CertificateAudit {
+    own: Vec<CertificateValidity>,
+    authorities: Vec<CertificateValidity>,
+    fault: Option<String>,
+}
+
+/// The sides of a connection on which a certificate is presented.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CertificateUsage {
+    /// The side that accepts.
+    Server,
+    /// Both sides, as between members.
+    ServerAndClient,
+}
+
+impl CertificateAudit {
+    /// Adds a certificate and its intermediates, which were read from `source`. Each must be valid now.
+    pub fn add_certificate(&mut self, certificate: &Certificate, source: &Source) {
+        for (position, der) in certificate.chain().iter().enumerate() {
+            let what =
+                if position == 0 { "the certificate".to_owned() } else { named("the intermediate", der) };
+            let Some(validity) = validity(der, &what, source) else { continue };
+            self.fault = self.fault.take().or_else(|| period_fault(&validity));
+            self.own.push(validity);
+        }
+    }
+
+    /// Adds the certificates of authorities in `content`, which was read from `source`. At least 1 must be valid now.
+    pub fn add_authorities(&mut self, content: &[u8], source: &Source) {
+        let certificates = pem::certificates(content, "").unwrap_or_default();
+        let added = certificates.iter().filter_map(|der| validity(der, &named("the authority", der), source));
+        let added: Vec<_> = added.collect();
+        let faults: Option<Vec<_>> = added.iter().map(period_fault).collect();
+        self.fault = self.fault.take().or_else(|| faults?.pop());
+        self.authorities.extend(added);
+    }
+
+    /// Requires that an authority in `content`, which was read from `source`, has signed `certificate` for `usage`.
+    pub fn require_issuer(
+        &mut self,
+        certificate: &Certificate,
+        usage: CertificateUsage,
+        content: &[u8],
+        source: &Source,
+    ) {
+        let Err(error) = verify(certificate, usage, content) else { return };
+        let location = location(source);
+        self.fault.get_or_insert(match error {
+            Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => format!(
+                "no authority {location} has signed the certificate; add its authority there first, or use another certificate"
+            ),
+            error => format!("the authorities {location} do not accept the certificate: {error}; use another certificate"),
+        });
+    }
+
+    /// Checks that the certificates were usable when they were added.
+    ///
+    /// # Errors
+    /// If a certificate has expired, is not valid yet, or is not signed by a required authority.
+    pub fn check(&self) -> Result<(), TransportError> {
+        self.fault.clone().map_or(Ok(()), |fault| Err(TransportError(fault)))
+    }
+
+    /// Logs the error of [`check`](Self::check), if any.
+    pub fn warn(&self) {
+        if let Some(fault) = &self.fault {
+            tracing::warn!("TLS handshakes may fail: {fault}");
+        }
+    }
+
+    /// Adds the certificates to a health check.
+    pub fn report(&self, findings: &mut Findings) {
+        findings.certificates.extend_from_slice(&self.own);
+        let now = now();
+        for authority in &self.authorities {
+            if authority.not_after >= now {
+                findings.certificates.push(authority.clone());
+                continue;
+            }
+            // rustls ignores the validity period of a trust anchor, so an expired authority does not make this member unfit.
+            let name = &authority.name;
+            let remedy = "replace the authority, or remove it if it is unused, and reload the certificates";
+            let condition =
+                Condition::warning(ProblemKind::CertificateExpiry, format!("{name} has expired"), remedy);
+            let condition = condition.subject(name);
+            // Several ports may use the same file.
+            if !findings.conditions.contains(&condition) {
+                findings.conditions.push(condition);
+            }
+        }
+    }
+}
+
+fn verify(certificate: &Certificate, usage: CertificateUsage, authorities: &[u8]) -> Result<(), Error> {
+    let general = |error: TransportError| Error::General(error.0);
+    let roots = tls::authorities(authorities, "give the authority that signs it").map_err(general)?;
+    let (leaf, intermediates) = certificate.chain().split_first().ok_or(Error::NoCertificatesPresented)?;
+    let (parsed, now) = (ParsedCertificate::try_from(leaf)?, UnixTime::now());
+    let algorithms = tls::provider().signature_verification_algorithms.all;
+    verify_server_cert_signed_by_trust_anchor(&parsed, &roots, intermediates, now, algorithms)?;
+    if usage == CertificateUsage::ServerAndClient {
+        tls::callers(roots, false).map_err(general)?.verify_client_cert(leaf, intermediates, now)?;
+    }
+    Ok(())
+}
+
+fn period_fault(CertificateValidity { name, not_before, not_after }: &CertificateValidity) -> Option<String> {
+    let now = now();
+    if now > *not_after {
+        Some(format!("{name} expired at {}; renew it, or correct the clock", x509::utc(*not_after)))
+    } else if now < *not_before {
+        Some(format!(
+            "{name} is not valid before {}; reload it then, or correct the clock",
+            x509::utc(*not_before)
+        ))
+    } else {
+        None
+    }
+}
+
+fn validity(der: &CertificateDer<'_>, what: &str, source: &Source) -> Option<CertificateValidity> {
+    let (not_before, not_after) = x509::validity(der)?;
+    Some(CertificateValidity { name: format!("{what} {}", location(source)), not_before, not_after })
+}
+
+/// Appends the certificate's common name to `role`, because a file may hold several certificates.
+fn named(role: &str, der: &CertificateDer<'_>) -> String {
+    x509::common_name(der).map_or_else(|| role.to_owned(), |name| format!("{role} \"{}\"", printable(&name)))
+}
+
+fn location(source: &Source) -> String {
+    match source {
+        Source::File(path) => format!("in {}", printable(&path.to_string_lossy())),
+        Source::Memory(_) => "in memory".to_owned(),
+    }
+}
+
+fn now() -> LogTime {
+    LogTime(Duration::from_secs(UnixTime::now().as_secs()).as_millis().try_into().unwrap_or(u64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, date_time_ymd};
+
+    use super::*;
+    use crate::authority::Authority;
+
+    fn audit(issuer: &Authority, trusted: &[u8], adjust: fn(&mut CertificateParams)) -> CertificateAudit {
+        let [certificate, key] = issuer.issue_with(&["a"], adjust);
+        let certificate = Certificate::parse(&certificate, &key, "its").unwrap();
+        let (mut audit, source) = (CertificateAudit::default(), Source::File("a.pem".into()));
+        audit.add_certificate(&certificate, &source);
+        audit.add_authorities(trusted, &source);
+        audit.require_issuer(&certificate, CertificateUsage::ServerAndClient, trusted, &source);
+        audit
+    }
+
+    #[test]
+    fn unusable_certificate_fails_check_with_cause() {
+        let (ours, foreign) = (Authority::default(), Authority::default());
+        let fault = |issuer, adjust| audit(issuer, &ours.pem(), adjust).check().unwrap_err().0;
+        audit(&ours, &ours.pem(), |_| ()).check().unwrap();
+        let expired = fault(&ours, |it| it.not_after = date_time_ymd(2020, 2, 29));
+        assert!(
+            expired.starts_with("the certificate in a.pem expired at 2020-02-29 00:00:00 UTC"),
+            "{expired}"
+        );
+        assert!(
+            fault(&ours, |it| it.not_before = date_time_ymd(3000, 1, 1))
+                .contains("not valid before 3000-01-01")
+        );
+        assert!(fault(&foreign, |_| ()).starts_with("no authority in a.pem has signed"));
+        let server_only =
+            fault(&ours, |it| it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth]);
+        assert!(server_only.contains("do not accept the certificate"), "{server_only}");
+    }
+
+    #[test]
+    fn expired_authority_beside_valid_authority_is_only_warning() {
+        let (valid, expired) =
+            (Authority::default(), Authority::with("old", |it| it.not_after = date_time_ymd(2020, 1, 1)));
+        let both = audit(&valid, &[valid.pem(), expired.pem()].concat(), |_| ());
+        both.check().unwrap();
+        let mut findings = Findings::default();
+        both.report(&mut findings);
+        assert_eq!(findings.certificates.len(), 2);
+        assert_eq!(findings.conditions[0].cause, "the authority \"old\" in a.pem has expired");
+        assert!(
+            audit(&expired, &expired.pem(), |_| ())
+                .check()
+                .unwrap_err()
+                .0
+                .contains("\"old\" in a.pem expired")
+        );
+    }
+}

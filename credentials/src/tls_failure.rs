@@ -1,0 +1,55 @@
+//! Translates the errors of TLS handshakes into causes and remedies.
+
+use std::io;
+
+use tokio_rustls::rustls::{AlertDescription, CertificateError, Error};
+
+/// The remedy for a certificate outside of its validity period.
+const RENEW: &str = "renew that certificate and reload it, or correct the clocks";
+
+/// Returns the remedy for a certificate that the other side of a connection has rejected with `alert`.
+pub fn remedy_for_alert(alert: AlertDescription) -> &'static str {
+    match alert {
+        // This alert also stands for a certificate that is not valid yet.
+        AlertDescription::CertificateExpired => RENEW,
+        AlertDescription::CertificateRequired => "give that side a certificate",
+        _ => {
+            "the certificate must have the expected name, and be signed by an authority that the other side trusts"
+        }
+    }
+}
+
+/// Returns the remedy for a certificate that this side of a connection has rejected with `error`.
+pub fn remedy_for_certificate(error: &CertificateError) -> &'static str {
+    use CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
+    match error {
+        Expired | ExpiredContext { .. } | NotValidYet | NotValidYetContext { .. } => RENEW,
+        _ => {
+            "the caller must present a certificate for client authentication that a trusted authority has signed"
+        }
+    }
+}
+
+/// Returns the category and the description of a failed handshake on an accepted connection, or `None` if TLS has not caused `error`.
+pub(crate) fn explain(error: &io::Error) -> Option<(&'static str, String)> {
+    Some(match error.get_ref()?.downcast_ref::<Error>()? {
+        Error::InvalidCertificate(problem) => (
+            "client certificate",
+            format!("its certificate is not accepted: {problem}; {}", remedy_for_certificate(problem)),
+        ),
+        Error::NoCertificatesPresented => (
+            "no certificate",
+            "it presented no certificate; give it a certificate that a trusted authority has signed"
+                .to_owned(),
+        ),
+        Error::AlertReceived(alert) => (
+            "alert",
+            format!("it does not accept this member's certificate ({alert:?}); {}", remedy_for_alert(*alert)),
+        ),
+        Error::InvalidMessage(_) => ("plaintext", "it does not use TLS; connect with TLS".to_owned()),
+        Error::NoApplicationProtocol => {
+            ("protocol", "it uses TLS for another protocol; give it the address of another port".to_owned())
+        }
+        _ => return None,
+    })
+}

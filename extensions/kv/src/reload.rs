@@ -1,0 +1,108 @@
+//! [`Reloader`]: reloads the files of all secrets, passwords and certificates on SIGHUP.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use credentials::{Secret, printable};
+use quorate::NodeId;
+use quorate::health::{Condition, Findings, ProblemKind};
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::console;
+
+/// The reloadable credentials of a member. Clones share them.
+///
+/// Each credential is reloaded independently. A failure is a health problem until the next successful reload, because the next start would
+/// read the same file.
+#[derive(Clone, Default)]
+pub(crate) struct Reloader(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    /// Unset while discovery has not assigned an ID.
+    node: OnceLock<NodeId>,
+    credentials: Mutex<Vec<(&'static str, Box<Reload>)>>,
+    /// The failures of the last reload. Separate from `credentials`, so that a health check never waits for a disk.
+    failures: Mutex<Vec<Condition>>,
+}
+
+/// Reloads a credential. Returns the message for the operator.
+type Reload = dyn Fn() -> Result<String, String> + Send;
+
+impl Reloader {
+    /// Adds a credential. `subject` names it in the message about a failure.
+    pub(crate) fn add(
+        &self,
+        subject: &'static str,
+        reload: impl Fn() -> Result<String, String> + Send + 'static,
+    ) {
+        lock(&self.0.credentials).push((subject, Box::new(reload)));
+    }
+
+    /// Adds the secret of the command-line `option`.
+    pub(crate) fn add_secret(&self, option: &'static str, secret: Secret) {
+        self.add(option, move || {
+            secret.reload().map_err(|error| error.to_string())?;
+            Ok(format!("{option} was read again; accepted secrets: {}", secret.accepted_count()))
+        });
+    }
+
+    /// Sets the node ID for later messages.
+    pub(crate) fn set_node(&self, node: NodeId) {
+        self.0.node.get_or_init(|| node);
+    }
+
+    /// Adds the failures of the last reload to a health check.
+    pub(crate) fn check_health(&self, findings: &mut Findings) {
+        findings.conditions.extend_from_slice(&lock(&self.0.failures));
+    }
+
+    /// Spawns a task that reloads all credentials on every SIGHUP. Fails if the signal handler cannot be installed.
+    pub(crate) fn reload_on_sighup(&self) -> Result<(), String> {
+        let mut hangups = signal(SignalKind::hangup())
+            .map_err(|error| format!("cannot install a signal handler: {error}"))?;
+        let reloader = self.clone();
+        tokio::spawn(async move {
+            while hangups.recv().await.is_some() {
+                reloader.reload();
+            }
+        });
+        Ok(())
+    }
+
+    fn reload(&self) {
+        let node = self.0.node.get().map(|id| format!("node {id}: ")).unwrap_or_default();
+        let credentials = lock(&self.0.credentials);
+        if credentials.is_empty() {
+            console::print(format_args!(
+                "{node}there are no certificates, secrets or password files to reload"
+            ));
+        }
+        let mut failures = Vec::new();
+        for (subject, reload) in credentials.iter() {
+            match reload().map_err(|error| printable(&error)) {
+                Ok(message) => console::print(format_args!("{node}{message}")),
+                Err(error) => {
+                    console::warn(format_args!(
+                        "{node}for {subject}: {error}; it keeps the previous credentials"
+                    ));
+                    let cause = format!("the reload for {subject} failed: {error}");
+                    let remedy = "correct the file, and send SIGHUP again before the member restarts";
+                    failures.push(Condition::warning(ProblemKind::Other, cause, remedy).subject(*subject));
+                }
+            }
+        }
+        *lock(&self.0.failures) = failures;
+    }
+}
+
+impl fmt::Debug for Reloader {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Reloader")
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // A panic cannot leave a list half-changed, so poisoning is ignored.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
