@@ -22,11 +22,11 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::io;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use program::{LogOptions, address, command_line};
 use quorate::client::Remote;
 use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::{ApplyContext, Client, FileLog, Node, Queryable, StateMachine, Tcp, snapshot_with_serde};
@@ -103,7 +103,7 @@ struct Arguments {
     #[arg(
         long,
         global = true,
-        value_delimiter = ',',
+        value_delimiter = ',', value_parser = address::connect,
         default_value = "127.0.0.1:7201,127.0.0.1:7202,127.0.0.1:7203"
     )]
     endpoints: Vec<String>,
@@ -121,8 +121,10 @@ enum Action {
         #[arg(long)]
         data: PathBuf,
         /// The addresses at which the members accept each other, in the order of their IDs
-        #[arg(long, value_delimiter = ',', default_value = "127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103")]
+        #[arg(long, value_delimiter = ',', value_parser = address::connect, default_value = "127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103")]
         peers: Vec<String>,
+        #[command(flatten)]
+        log: LogOptions,
     },
     /// Prints the value of a key
     Get { key: String },
@@ -218,11 +220,11 @@ async fn execute(client: Client<Store>, command: Command) -> Result<(), Box<dyn 
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let Arguments { endpoints, action } = Arguments::parse();
+    let Arguments { endpoints, action } = command_line::parse();
     let result = match action {
-        Action::Member { id, data, peers } => {
+        Action::Member { id, data, peers, log } => {
             // The node logs elections, lost connections and warnings through `tracing`.
-            tracing_subscriber::fmt().with_writer(io::stderr).init();
+            log.init();
             run_member(id, data, peers, endpoints).await
         }
         Action::Get { key } => get(connect(endpoints), key).await,

@@ -26,7 +26,7 @@
 //! | [An operator's day](operating) | first start, a new machine, a dead one, backup, upgrade, restore |
 //! | [Membership](membership) | adding, replacing, moving and removing nodes |
 //! | [Discovery](discovery) | machines that find each other, and replace dead members |
-//! | [Monitoring](monitoring) | whether the cluster is healthy, and how to find the cause if it is not |
+//! | [Monitoring](monitoring) | metrics, alerts, the dashboard, and log lines |
 //! | [Recovery](recovery) | damaged and lost disks, a lost majority, backups |
 //! | [Storage errors](storage_errors) | what each message of the log means |
 //! | [Upgrading](upgrading) | new versions of your service and of quorate |

@@ -22,7 +22,7 @@ const ROLES: [&str; 5] = ["leader", "follower", "candidate", "learner", "peer"];
 
 /// Merges `logs` into a recording, ordered by time. Also returns the number of skipped lines.
 ///
-/// Each log must be in the format of `tracing_subscriber::fmt().json()`. Other lines are skipped. The clocks of machines differ, so nearly
+/// Each log must be in the format of `--log-format json`, which is that of `tracing_subscriber::fmt().json()`. Other lines are skipped. The clocks of machines differ, so nearly
 /// simultaneous events of 2 nodes may be in the wrong order.
 pub(crate) fn recording_of<R: BufRead>(logs: impl IntoIterator<Item = R>) -> io::Result<(Recording, u64)> {
     let (mut events, mut skipped) = (Vec::new(), 0);

@@ -19,12 +19,15 @@ use tests::selected;
 use tests::{stop, sum::Sum, virtual_clock::VirtualClock};
 use tokio::time::sleep;
 
-/// Returns the metric names in `docs/monitoring.md`.
-fn documented() -> BTreeSet<String> {
+/// Returns the metric names in `docs/monitoring.md`: those that an exporter always has, and those that depend on the node's parts.
+fn documented() -> [BTreeSet<String>; 2] {
     let page = fs::read_to_string(tests::root().join("docs/monitoring.md")).unwrap();
     let section = page.split("\n## ").find(|section| section.starts_with("Metrics\n")).unwrap();
     let rows = section.lines().filter_map(|line| line.strip_prefix("| `"));
-    rows.map(|row| row.split('`').next().unwrap().to_owned()).collect()
+    let (optional, required): (Vec<_>, Vec<_>) =
+        rows.filter(|row| !row.contains("(page only)")).partition(|row| row.contains("; only with "));
+    [required, optional]
+        .map(|rows| rows.iter().map(|row| row.split('`').next().unwrap().to_owned()).collect())
 }
 
 /// Returns the sum of a counter over all nodes and labels.
@@ -48,10 +51,12 @@ async fn reported_metrics_match_documentation() {
         b.read(|sum| sum.0).await.unwrap();
     }
     let _ = c.propose(0).await.unwrap();
+    a.health().await;
 
     let snapshot = snapshotter.snapshot().into_vec();
     let names: BTreeSet<String> = snapshot.iter().map(|(key, ..)| key.key().name().to_owned()).collect();
-    assert_eq!(names, documented());
+    let [required, optional] = documented();
+    assert_eq!(&names - &optional, required);
     for (key, unit, description, _) in &snapshot {
         let has = |name| key.key().labels().any(|label| label.key() == name);
         assert!(has("node") && has("cluster"), "{key:?} has the labels node and cluster");

@@ -8,7 +8,7 @@ use crate::tokens::{contains, inside, is, sequences};
 use crate::tree::{Source, files, packages};
 
 /// For each package: its name, its allowed workspace dependencies, and its additional allowed dev-dependencies.
-const ALLOWED: [(&str, &[&str], &[&str]); 18] = [
+const ALLOWED: [(&str, &[&str], &[&str]); 19] = [
     ("quorate-consensus-api", &[], &["quorate-testkit"]),
     ("quorate-raft", &["quorate-consensus-api"], &["quorate-testkit"]),
     ("quorate-paxos", &["quorate-consensus-api"], &["quorate-testkit"]),
@@ -40,6 +40,7 @@ const ALLOWED: [(&str, &[&str], &[&str]); 18] = [
         &["quorate", "quorate-storage-file", "quorate-testkit"],
     ),
     ("quorate-load", &[], &[]),
+    ("quorate-program", &["quorate-consensus-api"], &[]),
     ("quorate-status-page", &["quorate-consensus-api", "quorate-credentials", "quorate-node"], &[]),
     ("quorate-testkit", &["quorate-consensus-api", "quorate-node"], &[]),
     (

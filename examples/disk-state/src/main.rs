@@ -13,10 +13,11 @@
 //! To upgrade from a release before 0.1.2, stop all members and start them with this program. Each member rebuilds its database from its last
 //! snapshot and its log. The file `texts.redb` directly in the data directory is then unused, and can be deleted.
 
-use std::io::{self, BufReader, Read};
+use std::io::{BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use program::{LogFormat, Logging, address};
 use quorate::client::InProcess;
 use quorate::config::ClientConfig;
 use quorate::disk::{ApplyBatch, DiskError, DiskQueryable, DiskStateMachine, Export, OnDisk};
@@ -136,12 +137,13 @@ async fn main() -> Result<(), DiskError> {
         println!("disk-state {}", env!("CARGO_PKG_VERSION"));
         return Ok(());
     }
-    tracing_subscriber::fmt().with_writer(io::stderr).init();
+    Logging::new(LogFormat::from_environment()?).init();
     let mut arguments = std::env::args().skip(1);
     let id: u64 = arguments.next().ok_or("the first argument is the member's id")?.parse()?;
     let directory =
         PathBuf::from(arguments.next().ok_or("the second argument is the member's data directory")?);
-    let peers: Vec<(u64, String)> = (1..).zip(arguments).collect();
+    let peers: Vec<(u64, String)> =
+        (1..).zip(arguments.map(|text| address::connect_or_verbatim(&text))).collect();
     let log = FileLog::open(directory.join("log"))?;
     let texts = OnDisk::open(directory.join("state"), Texts::open)?;
     let node = Node::builder("texts", id, peers.iter().map(|peer| peer.0), texts)

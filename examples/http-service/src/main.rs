@@ -18,6 +18,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router, routing::get};
 use clap::Parser;
+use program::{LogOptions, address, command_line};
 use quorate::{ApplyContext, Error, FileLog, Node, Raft, StateMachine, Tcp, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -110,26 +111,29 @@ impl IntoResponse for HttpError {
     }
 }
 
+/// A member of a service with an HTTP interface
 #[derive(Parser)]
 #[command(version)]
 struct Options {
     /// The position of this member in --peers, counted from 1
     id: u64,
     /// The address for HTTP
-    #[arg(long)]
+    #[arg(long, value_parser = address::listen)]
     http: String,
     /// The data directory
     #[arg(long)]
     data: PathBuf,
     /// The addresses at which the members reach each other. Keep these ports private, or use `quorate::transport::Tls`
-    #[arg(long, value_delimiter = ',', default_value = "127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003")]
+    #[arg(long, value_delimiter = ',', value_parser = address::connect, default_value = "127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003")]
     peers: Vec<String>,
+    #[command(flatten)]
+    log: LogOptions,
 }
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    tracing_subscriber::fmt::init();
-    let Options { id, http, data, peers } = Options::parse();
+    let Options { id, http, data, peers, log } = command_line::parse();
+    log.init();
     let peers: Vec<(u64, String)> = (1..).zip(peers).collect();
     let node = Node::builder("settings", id, peers.iter().map(|peer| peer.0), Settings::default())
         .engine::<Raft>()

@@ -22,6 +22,7 @@ use axum::http::StatusCode;
 use axum::serve::ListenerExt;
 use axum::{Json, Router, routing::get};
 use clap::{Parser, Subcommand};
+use program::{LogOptions, address, command_line};
 use quorate::client::{ClientAccess, ClientCredentials, Permission, Remote};
 use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::transport::{Incoming, Secret};
@@ -70,6 +71,7 @@ async fn leader(State(node): State<Node<Counter>>) -> Json<Option<NodeId>> {
     Json(node.known_leader())
 }
 
+/// A counter whose members and clients use the port of its HTTP server
 #[derive(Parser)]
 #[command(version)]
 struct Options {
@@ -83,6 +85,8 @@ struct Options {
     /// The file with the shared secret
     #[arg(long)]
     secret: PathBuf,
+    #[command(flatten)]
+    log: LogOptions,
     #[command(subcommand)]
     command: Command,
 }
@@ -94,7 +98,7 @@ enum Command {
         /// The position of this member in --members, counted from 1
         id: u64,
         /// The address of the HTTP server
-        #[arg(long)]
+        #[arg(long, value_parser = address::listen)]
         listen: String,
         /// The data directory
         #[arg(long)]
@@ -161,8 +165,8 @@ async fn add(members: Members, secret: Secret) -> Result<(), Box<dyn Error>> {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
-    let Options { members, secret, command } = Options::parse();
+    let Options { members, secret, log, command } = command_line::parse();
+    log.init();
     let secret = Secret::from_file(secret)?;
     let urls =
         |path| (1..).zip(members.iter().map(|url| format!("{}{path}", url.trim_end_matches('/')))).collect();

@@ -3,12 +3,13 @@
 mod http;
 mod json;
 
-use std::io::{IsTerminal, Write, stderr, stdout};
+use std::io::{Write, stdout};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use axum::http::Uri;
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use program::{LogOptions, address, command_line, size};
 use quorate::admin::AdminClient;
 use quorate::client::{ClientAccess, Permission, Remote, Secret};
 use quorate::config::{ClientConfig, ClientListenerConfig};
@@ -28,6 +29,8 @@ struct Options {
     /// For a client: the members' client addresses, as ID=HOST:PORT
     #[arg(long, value_delimiter = ',', value_parser = parse_member, default_value = "1=127.0.0.1:6401,2=127.0.0.1:6402,3=127.0.0.1:6403")]
     members: Vec<(u64, String)>,
+    #[command(flatten)]
+    log: LogOptions,
     #[command(subcommand)]
     action: Action,
 }
@@ -45,6 +48,7 @@ enum Action {
         /// The ID of the new member
         id: u64,
         /// The address at which the other members reach it
+        #[arg(value_parser = address::advertised)]
         address: String,
     },
 }
@@ -64,7 +68,7 @@ struct Member {
     #[arg(long)]
     data: PathBuf,
     /// The address for clients
-    #[arg(long)]
+    #[arg(long, value_parser = address::listen)]
     listen: String,
     /// The addresses at which the initial members and this member reach each other, as ID=HOST:PORT
     #[arg(long, value_delimiter = ',', value_parser = parse_member, default_value = "1=127.0.0.1:7001,2=127.0.0.1:7002,3=127.0.0.1:7003")]
@@ -82,10 +86,10 @@ struct Member {
     #[arg(long, value_parser = http::parse_url)]
     webhook: Option<Uri>,
     /// The address for the change feed, which has no authentication
-    #[arg(long)]
+    #[arg(long, value_parser = address::listen)]
     feed: Option<String>,
     /// Bytes of log that are kept for the change feed and for absent members
-    #[arg(long, default_value_t = 256 << 20)]
+    #[arg(long, default_value_t = 256 << 20, value_parser = size::bytes)]
     keep_bytes: u64,
 }
 
@@ -97,7 +101,9 @@ enum Engine {
 }
 
 fn parse_member(text: &str) -> Result<(u64, String), &'static str> {
-    let member = text.split_once('=').and_then(|(id, address)| Some((id.parse().ok()?, address.to_owned())));
+    let member = text
+        .split_once('=')
+        .and_then(|(id, address)| Some((id.parse().ok()?, address::connect_or_verbatim(address))));
     member.ok_or("write ID=HOST:PORT")
 }
 
@@ -148,7 +154,7 @@ fn print(outcome: Outcome) -> Result<(), DiskError> {
     Ok(outcome?.iter().try_for_each(|rows| writeln!(stdout(), "{}", json::rows(rows)))?)
 }
 
-async fn run(Options { secret, members, action }: Options) -> Result<(), DiskError> {
+async fn run(Options { secret, members, action, .. }: Options) -> Result<(), DiskError> {
     let secret = Secret::from_file(secret)?;
     let client = || {
         let members = Remote::members_with_secret(cluster_name(), members.clone(), secret.clone());
@@ -175,8 +181,9 @@ async fn run(Options { secret, members, action }: Options) -> Result<(), DiskErr
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
-    tracing_subscriber::fmt().with_writer(stderr).with_ansi(stderr().is_terminal()).init();
-    if let Err(error) = run(Options::parse()).await {
+    let options: Options = command_line::parse();
+    options.log.init();
+    if let Err(error) = run(options).await {
         eprintln!("error: {error}");
         return ExitCode::FAILURE;
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::{Args, ValueEnum, value_parser};
 use futures::future::try_join_all;
+use program::{duration, size};
 use quorate::Error;
 use quorate::admin::AdminClient;
 use quorate_load::{Ladder, OpenLoop, Report, Series};
@@ -31,22 +32,22 @@ pub(crate) struct Settings {
     #[arg(long, value_name = "KIND")]
     only: Option<Kind>,
     /// The requests per second of each step, separated by commas. By default the rate doubles from --rate-min until the cluster is overloaded
-    #[arg(long, value_name = "RATE", value_delimiter = ',', value_parser = value_parser!(u32).range(1..), conflicts_with_all = ["rate_min", "rate_max"])]
+    #[arg(long, value_name = "RATE", value_delimiter = ',', value_parser = rate, conflicts_with_all = ["rate_min", "rate_max"])]
     rates: Vec<u32>,
     /// The requests per second of the first step
-    #[arg(long, value_name = "RATE", default_value_t = 250, value_parser = value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "RATE", default_value_t = 250, value_parser = rate)]
     rate_min: u32,
     /// The limit of the requests per second
-    #[arg(long, value_name = "RATE", default_value_t = 1_000_000, value_parser = value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "RATE", default_value_t = 1_000_000, value_parser = rate)]
     rate_max: u32,
     /// The size of a write in bytes
-    #[arg(long, value_name = "BYTES", default_value_t = 256, value_parser = value_parser!(u32).range(..=64 << 20))]
+    #[arg(long, value_name = "BYTES", default_value_t = 256, value_parser = write_bytes)]
     size: u32,
     /// The measured seconds of each step. A warm-up of a fifth of that time precedes them
-    #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = |text: &str| duration(text, 1.0))]
+    #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = |text: &str| within_a_day(duration::seconds(text)))]
     duration: Duration,
     /// The bound on the p99 latency, in milliseconds
-    #[arg(long, value_name = "MILLISECONDS", default_value = "100", value_parser = |text: &str| duration(text, 1e3))]
+    #[arg(long, value_name = "MILLISECONDS", default_value = "100", value_parser = |text: &str| within_a_day(duration::milliseconds(text)))]
     latency_bound: Duration,
     /// The number of connections. By default a node serves 128 requests at a time on each
     #[arg(long, value_name = "NUMBER", default_value_t = 32, value_parser = value_parser!(u16).range(1..=1024))]
@@ -56,12 +57,26 @@ pub(crate) struct Settings {
     plot: Option<PathBuf>,
 }
 
-/// Parses a positive duration of at most a day.
-fn duration(text: &str, units_per_second: f64) -> Result<Duration, String> {
-    let number = text.parse::<f64>().ok();
-    let time = number.and_then(|number| Duration::try_from_secs_f64(number / units_per_second).ok());
-    time.filter(|time| !time.is_zero() && time.as_secs() < 24 * 3600)
-        .ok_or_else(|| "use a number above 0, such as 0.5, for less than a day".to_owned())
+/// Accepts a positive duration of less than a day.
+fn within_a_day(time: Result<Duration, String>) -> Result<Duration, String> {
+    let time = time.ok().filter(|time| !time.is_zero() && time.as_secs() < 24 * 3600);
+    time.ok_or_else(|| {
+        "use a number above 0, such as 0.5, or a time such as 1m30s, for less than a day".to_owned()
+    })
+}
+
+/// Parses a positive number of requests per second.
+fn rate(text: &str) -> Result<u32, String> {
+    let rate = size::count(text)?;
+    u32::try_from(rate)
+        .ok()
+        .filter(|rate| *rate > 0)
+        .ok_or_else(|| format!("{rate} is not in 1..={}", u32::MAX))
+}
+
+fn write_bytes(text: &str) -> Result<u32, String> {
+    let bytes = u32::try_from(size::bytes(text)?).ok();
+    bytes.filter(|bytes| *bytes <= 64 << 20).ok_or_else(|| "write at most 64Mi".to_owned())
 }
 
 /// A kind of request.

@@ -21,7 +21,7 @@ pub(crate) struct Credentials {
     #[arg(long, value_name = "FILE", env = "QUORATE_TLS_KEY", global = true)]
     tls_key: Option<PathBuf>,
     /// The name to expect in the nodes' certificates, if they do not name the endpoints' hosts
-    #[arg(long, value_name = "NAME", env = "QUORATE_TLS_SERVER_NAME", global = true)]
+    #[arg(long, value_name = "NAME", env = "QUORATE_TLS_SERVER_NAME", value_parser = |text: &str| Ok::<_, String>(program::name::parse(text)), global = true)]
     tls_server_name: Option<String>,
 }
 

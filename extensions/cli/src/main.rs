@@ -18,7 +18,7 @@ use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{CommandFactory, Parser};
+use clap::CommandFactory;
 use quorate::admin::{AdminClient, Membership};
 use serde_json::json;
 
@@ -37,7 +37,7 @@ const PROBLEM_EXIT_CODE: i32 = 3;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
-    let options = match Options::try_parse() {
+    let options = match program::command_line::try_parse::<Options>(Options::command(), std::env::args_os()) {
         Ok(options) => options,
         Err(error) if error.use_stderr() && std::env::args_os().any(|word| word == "--json") => {
             Failure::from(error.to_string().trim_start_matches("error: ").trim_end().to_owned()).report(true);

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
 use clap_complete::Shell;
+use program::{address, name};
 use quorate::NodeId;
 use serde_json::Value;
 
@@ -17,6 +18,8 @@ pub(crate) struct Options {
     #[arg(
         short,
         long = "endpoint",
+        alias = "endpoints",
+        value_parser = |text: &str| Ok::<_, String>(address::connect_or_verbatim(text)),
         value_name = "HOST:PORT",
         env = "QUORATE_ENDPOINTS",
         value_delimiter = ',',
@@ -29,6 +32,7 @@ pub(crate) struct Options {
         long,
         value_name = "NAME",
         env = "QUORATE_CLUSTER",
+        value_parser = |text: &str| Ok::<_, String>(name::parse(text)),
         default_value = "",
         hide_default_value = true,
         global = true
@@ -92,7 +96,7 @@ pub(crate) enum Command {
         #[arg(value_parser = node_id)]
         id: NodeId,
         /// The node's address for other members
-        #[arg(value_name = "HOST:PORT")]
+        #[arg(value_name = "HOST:PORT", value_parser = address::advertised)]
         address: String,
         /// Add the node as a learner, without a vote
         #[arg(long)]
@@ -119,7 +123,7 @@ pub(crate) enum Command {
         #[arg(value_parser = node_id)]
         id: NodeId,
         /// The node's new address
-        #[arg(value_name = "HOST:PORT")]
+        #[arg(value_name = "HOST:PORT", value_parser = address::advertised)]
         address: String,
     },
     /// Transfer leadership
@@ -162,7 +166,7 @@ pub(crate) enum Command {
 }
 
 pub(crate) fn node_id(text: &str) -> Result<NodeId, String> {
-    match text.parse() {
+    match text.trim().parse() {
         Ok(0) | Err(_) => Err("a node's ID is a number from 1 on".to_owned()),
         Ok(id) => Ok(NodeId(id)),
     }

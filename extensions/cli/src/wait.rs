@@ -24,8 +24,8 @@ pub(crate) struct Settings {
     #[arg(value_parser = node_id)]
     id: Option<NodeId>,
     /// Fail after this time
-    #[arg(long, value_name = "SECONDS", default_value_t = 600)]
-    timeout: u64,
+    #[arg(long, value_name = "SECONDS", default_value = "600", value_parser = program::duration::seconds)]
+    timeout: Duration,
 }
 
 /// Checks the cluster until the condition holds. Prints the reason for waiting to standard error whenever its kind changes.
@@ -43,7 +43,7 @@ pub(crate) async fn run(
         let reason = problems
             .clone()
             .fold(obstacle, |reason, problem| format!("{reason}\n  {}", printable(&problem.cause)));
-        if start.elapsed().as_secs() >= settings.timeout {
+        if start.elapsed() >= settings.timeout {
             return Err(format!("timed out: {reason}"));
         }
         let kinds = Some(problems.map(|problem| (problem.kind, problem.node)).collect::<Vec<_>>());

@@ -23,7 +23,12 @@ fn main() -> ExitCode {
     match parse_and_run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(problem) => {
-            eprintln!("quorate-etcd: {problem}");
+            // The log exists once a member has been started.
+            if tracing::enabled!(tracing::Level::ERROR) {
+                tracing::error!("{problem}");
+            } else {
+                eprintln!("quorate-etcd: {}", program::escaped(&problem));
+            }
             ExitCode::FAILURE
         }
     }
@@ -44,7 +49,7 @@ fn parse_and_run() -> Result<(), String> {
         }
         Action::Local(flags) => (flags.clone(), Settings::local(&flags)?),
     };
-    tracing_subscriber::fmt().with_writer(io::stderr).with_max_level(flags.log_level()?).init();
+    flags.logging()?.init();
     flags.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     limit_connections(&mut members);
     run_all(members)

@@ -2,15 +2,45 @@
 
 use std::fmt::Display;
 use std::io::{Write, stderr, stdout};
+use std::sync::OnceLock;
+
+use program::{LogFormat, escaped};
+
+/// The format of the log, once this process has a log.
+static LOG_FORMAT: OnceLock<LogFormat> = OnceLock::new();
+
+/// Records that the process has installed a subscriber.
+pub(crate) fn log_from_now_on(format: LogFormat) {
+    let _ = LOG_FORMAT.set(format);
+}
 
 /// Prints a line to standard output.
 pub(crate) fn print(line: impl Display) {
-    let _ = writeln!(stdout(), "{line}");
+    let lines: Vec<String> = line.to_string().split('\n').map(escaped).collect();
+    let _ = writeln!(stdout(), "{}", lines.join("\n"));
 }
 
-/// Prints a warning or an error to standard error.
+/// Logs a warning. A command that has no log prints the warning to standard error.
 pub(crate) fn warn(message: impl Display) {
-    let _ = writeln!(stderr(), "kv: {}", with_cli_remedies(message.to_string()));
+    match LOG_FORMAT.get() {
+        Some(_) => tracing::warn!(target: "quorate_kv", "{message}"),
+        None => print_to_stderr(message),
+    }
+}
+
+/// Prints the error with which the process exits. A JSON log gets a log line, so that all its lines parse.
+pub(crate) fn fail(message: impl Display) {
+    if LOG_FORMAT.get() == Some(&LogFormat::Json)
+        && tracing::enabled!(target: "quorate_kv", tracing::Level::ERROR)
+    {
+        tracing::error!(target: "quorate_kv", "{message}");
+    } else {
+        print_to_stderr(message);
+    }
+}
+
+fn print_to_stderr(message: impl Display) {
+    let _ = writeln!(stderr(), "kv: {}", escaped(&with_cli_remedies(message.to_string())));
 }
 
 /// Remedies in library messages that name the Rust API, each with its replacement that names a command-line option.
@@ -22,7 +52,8 @@ const REMEDIES: [(&str, &str); 5] = [
     ("set one with `StatusPageConfig::password`", "set --requirepass-file"),
 ];
 
-fn with_cli_remedies(message: String) -> String {
+/// Applies [`REMEDIES`] to `message`.
+pub(crate) fn with_cli_remedies(message: String) -> String {
     REMEDIES.iter().fold(message, |message, (code, option)| message.replace(code, option))
 }
 

@@ -1,81 +1,47 @@
-//! Parsers for sizes, durations and addresses on the command line.
+//! The parsers of `quorate-program`, with the types and ranges of kv's flags.
 
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
-/// Parses a size in bytes, with an optional unit as in redis.conf, such as 64k, 1mb or 2GiB. `k`, `m` and `g` are powers of 1000. `kb` and
-/// `KiB` are powers of 1024.
+pub(crate) use program::address::{connect as connect_address, listen as listen_address};
+use program::{duration, size};
+
+/// Parses a size in bytes, such as 64k, 1mb or 512Mi.
 pub(crate) fn bytes(text: &str) -> Result<usize, String> {
-    const FORM: &str = "write a number of bytes, such as 1048576 or 1mb";
-    let (number, unit) = parts(text).ok_or(FORM)?;
-    let unit: usize = match unit.as_str() {
-        "" | "b" => 1,
-        "k" => 1000,
-        "kb" | "kib" => 1 << 10,
-        "m" => 1_000_000,
-        "mb" | "mib" => 1 << 20,
-        "g" => 1_000_000_000,
-        "gb" | "gib" => 1 << 30,
-        _ => return Err(FORM.to_owned()),
-    };
-    usize::try_from(number).ok().and_then(|number| number.checked_mul(unit)).ok_or_else(|| FORM.to_owned())
+    usize::try_from(size::bytes(text)?).map_err(|_| format!("write at most {} bytes", usize::MAX))
 }
 
-/// Parses a duration such as 2000, 500ms or 2s into milliseconds within `range`.
+/// Parses a duration such as 2000, 500ms or 1.5s into milliseconds within `range`. Rounds up.
 pub(crate) fn milliseconds(text: &str, range: RangeInclusive<u64>) -> Result<u64, String> {
     let (least, most) = range.into_inner();
-    time(text, 1, least..=most)
-        .ok_or_else(|| format!("write it in milliseconds, {least} to {most}, or with a unit, such as 2s"))
+    whole_units(duration::milliseconds(text), Duration::from_millis(1), least..=most)
+        .ok_or_else(|| format!("write it in milliseconds, {least} to {most}, or with a unit, such as 1.5s"))
 }
 
-/// Parses a duration such as 30, 30s or 5m into seconds within `range`.
+/// Parses a duration such as 30, 30s or 1h30m into seconds within `range`. Rounds up.
 pub(crate) fn seconds(text: &str, range: RangeInclusive<u64>) -> Result<u64, String> {
     let (least, most) = range.into_inner();
-    time(text, 1000, least..=most)
-        .ok_or_else(|| format!("write it in seconds, {least} to {most}, or with a unit, such as 5m"))
+    whole_units(duration::seconds(text), Duration::from_secs(1), least..=most)
+        .ok_or_else(|| format!("write it in seconds, {least} to {most}, or with a unit, such as 1h30m"))
 }
 
-/// Parses a duration into units of `unit_millis` milliseconds. Rejects a suffix for a shorter unit.
-fn time(text: &str, unit_millis: u64, range: RangeInclusive<u64>) -> Option<u64> {
-    let (number, unit) = parts(text)?;
-    let millis = match unit.as_str() {
-        "" => unit_millis,
-        "ms" => 1,
-        "s" => 1000,
-        "m" | "min" => 60_000,
-        "h" => 3_600_000,
-        _ => return None,
-    };
-    let units = number.checked_mul(millis / unit_millis).filter(|_| millis >= unit_millis)?;
-    Some(units).filter(|units| range.contains(units))
+/// Rounds `time` up to a number of `unit`s. Returns `None` if the exact time is outside of `range`.
+fn whole_units(time: Result<Duration, String>, unit: Duration, range: RangeInclusive<u64>) -> Option<u64> {
+    let (nanos, unit) = (time.ok()?.as_nanos(), unit.as_nanos());
+    let units = u64::try_from(nanos.div_ceil(unit)).ok()?;
+    (range.contains(&units) && nanos >= u128::from(*range.start()) * unit).then_some(units)
 }
 
-/// Parses a member ID. Ignores surrounding whitespace, which a list may have around its commas.
+/// Parses a member ID.
 pub(crate) fn member_id(text: &str) -> Result<u64, &'static str> {
     text.trim().parse().map_err(|_| "a member is named by its number, such as 1")
 }
 
-/// Parses an address to connect to. A port alone, such as 6401 or :6401, means this machine.
-pub(crate) fn connect_address(text: &str) -> Result<String, String> {
-    let text = text.trim();
-    let port = text.strip_prefix(':').unwrap_or(text);
-    let address = if port.parse::<u16>().is_ok() { format!("127.0.0.1:{port}") } else { text.to_owned() };
-    quorate::transport::Address::to_dial(&address)
-        .map(|address| address.to_string())
-        .map_err(|error| error.to_string())
-}
-
-/// Parses an address to listen on. A port alone, such as 7000 or :7000, means all interfaces.
-pub(crate) fn listen_address(text: &str) -> Result<String, String> {
-    let text = text.trim();
-    let port = text.strip_prefix(':').or_else(|| text.strip_prefix("*:")).unwrap_or(text);
-    if port.parse::<u16>().is_ok() {
-        return Ok(format!("0.0.0.0:{port}"));
-    }
-    match text.parse::<quorate::transport::Address>() {
-        Ok(address) => Ok(address.to_string()),
-        Err(error) => Err(error.to_string()),
-    }
+/// Parses the name of a cluster or a zone.
+#[allow(clippy::unnecessary_wraps, reason = "the signature of a value parser")]
+pub(crate) fn name(text: &str) -> Result<String, String> {
+    Ok(program::name::parse(text))
 }
 
 /// Returns whether `address` is a loopback address.
@@ -84,14 +50,6 @@ pub(crate) fn is_loopback(address: &str) -> bool {
         Ok(address) => address.ip().to_canonical().is_loopback(),
         Err(_) => address.starts_with("localhost:"),
     }
-}
-
-/// Splits `text` into an integer and the lowercase unit that follows it.
-fn parts(text: &str) -> Option<(u64, String)> {
-    let text = text.trim();
-    let end = text.find(|sign: char| !sign.is_ascii_digit() && sign != '_').unwrap_or(text.len());
-    let number = text[..end].replace('_', "").parse().ok()?;
-    Some((number, text[end..].trim().to_ascii_lowercase()))
 }
 
 #[cfg(test)]
@@ -103,7 +61,7 @@ mod tests {
         let inputs = ["1048576", "1_000", "64k", "64kb", "1MB", "1 MiB", "2g"];
         let expected_values = [1 << 20, 1000, 64_000, 64 << 10, 1 << 20, 1 << 20, 2_000_000_000];
         assert_eq!(inputs.map(bytes), expected_values.map(Ok));
-        for wrong in ["", "MB", "1.5MB", "-1", "1tb", "99999999999999999999", "99999999999g"] {
+        for wrong in ["", "MB", "1.5", "-1", "1xb", "99999999999999999999", "99999999999g"] {
             assert!(bytes(wrong).is_err_and(|message| message.contains("such as 1048576 or 1mb")), "{wrong}");
         }
     }
@@ -112,10 +70,10 @@ mod tests {
     fn milliseconds_with_optional_unit_parse_within_range() {
         let within = |text| milliseconds(text, 400..=600_000);
         assert_eq!(
-            ["2000", "500ms", "2s", " 2 S ", "1min"].map(within),
-            [2000, 500, 2000, 2000, 60_000].map(Ok)
+            ["2000", "500ms", "2s", " 2 S ", "1min", "1.5s"].map(within),
+            [2000, 500, 2000, 2000, 60_000, 1500].map(Ok)
         );
-        for wrong in ["", "2", "2h", "1.5s", "11min", "18446744073709551615min"] {
+        for wrong in ["", "2", "2h", "399.5", "11min", "18446744073709551615min"] {
             assert!(within(wrong).is_err_and(|message| message.contains("400 to 600000")), "{wrong}");
         }
     }
@@ -123,7 +81,7 @@ mod tests {
     #[test]
     fn seconds_with_optional_unit_parse_within_range() {
         let within = |text| seconds(text, 1..=86_400);
-        assert_eq!(["30", "30s", "5 min", "24h"].map(within), [30, 30, 300, 86_400].map(Ok));
+        assert_eq!(["30", "30s", "5 min", "1d", "1.5s"].map(within), [30, 30, 300, 86_400, 2].map(Ok));
         for wrong in ["", "0", "25h", "500ms", "-1", "18446744073709551615h"] {
             assert!(within(wrong).is_err_and(|message| message.contains("1 to 86400")), "{wrong}");
         }

@@ -100,9 +100,9 @@ impl Responder {
                 Err(reason) => unavailable(&reason),
             },
             "/metrics" => {
-                let health = self.health().await;
-                let text =
-                    metrics::render(&self.source.cluster(), &self.source.status(), &health, &self.config);
+                let (health, families) = tokio::join!(self.health(), self.source.metric_families());
+                let (cluster, status) = (self.source.cluster(), self.source.status());
+                let text = metrics::render(&cluster, &status, &health, &families, &self.config);
                 new_response(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", text)
             }
             "/status.json" => {

@@ -5,11 +5,13 @@ use std::pin::Pin;
 
 use consensus_api::StateMachine;
 use consensus_api::health::ProblemKind;
-use node::{Health, Node, PlacementStatus, Status};
+use node::{Health, MetricFamily, Node, PlacementStatus, Status};
 
 pub(crate) type ReadFuture<'a> = Pin<Box<dyn Future<Output = Result<(), String>> + Send + 'a>>;
 
 pub(crate) type HealthFuture<'a> = Pin<Box<dyn Future<Output = Health> + Send + 'a>>;
+
+pub(crate) type MetricsFuture<'a> = Pin<Box<dyn Future<Output = Vec<MetricFamily>> + Send + 'a>>;
 
 pub(crate) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -21,6 +23,11 @@ pub(crate) trait StatusSource: Send + Sync + 'static {
 
     fn leader_placement(&self) -> Option<PlacementStatus> {
         None
+    }
+
+    /// Returns the node's counters, or nothing if the node has stopped.
+    fn metric_families(&self) -> MetricsFuture<'_> {
+        Box::pin(async { Vec::new() })
     }
 
     fn status(&self) -> Status;
@@ -44,6 +51,10 @@ impl<S: StateMachine, D: 'static> StatusSource for Node<S, D> {
 
     fn leader_placement(&self) -> Option<PlacementStatus> {
         Self::leader_placement(self)
+    }
+
+    fn metric_families(&self) -> MetricsFuture<'_> {
+        Box::pin(async { Self::metric_families(self).await.unwrap_or_default() })
     }
 
     fn status(&self) -> Status {

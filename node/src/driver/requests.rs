@@ -76,6 +76,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
                     Err(error) => drop(response.send(Err(error))),
                 },
                 Request::Health(request) => self.take_health_request(now, request),
+                Request::Metrics(response) => drop(response.send(self.metrics.counts().clone())),
                 Request::Warn(warning) => self.replica.note(warning),
                 Request::Fail(cause) => self.replica.stop(cause),
                 Request::SuggestAddress(node, address) => {

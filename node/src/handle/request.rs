@@ -10,6 +10,7 @@ use replica::{AdminRequest, Health, MemberReport, ReadLevel, SessionAnswer};
 use tokio::sync::oneshot;
 
 use crate::handle::ticket::{ReadFn, SessionWaiter, Waiter, WriteResult};
+use crate::metrics::Counts;
 
 /// A request to the driver. `bytes` is the part of the budget that the request holds. Large and rare fields are boxed to keep the enum
 /// small.
@@ -23,6 +24,7 @@ pub(crate) enum Request<S: StateMachine> {
     ReadLog { first: Index, response: oneshot::Sender<LogRead> },
     Members(oneshot::Sender<Membership>),
     Health(HealthRequest),
+    Metrics(oneshot::Sender<Counts>),
     Warn(String),
     Fail(String),
     SuggestAddress(NodeId, String),
@@ -109,6 +111,7 @@ impl<S: StateMachine> Request<S> {
             Self::ReadLog { .. }
             | Self::Members(_)
             | Self::Health(_)
+            | Self::Metrics(_)
             | Self::Warn(_)
             | Self::Fail(_)
             | Self::SuggestAddress(..)

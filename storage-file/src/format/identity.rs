@@ -102,6 +102,11 @@ pub(crate) fn engine_of(directory: &dyn Folder) -> Result<Option<String>, Storag
     Ok(read_valid_owner(directory)?.map(|found| found.engine))
 }
 
+/// Returns the name of the cluster that the log belongs to, or `None` as [`engine_of`] does.
+pub(crate) fn cluster_of(directory: &dyn Folder) -> Result<Option<String>, StorageError> {
+    Ok(read_valid_owner(directory)?.map(|found| found.cluster))
+}
+
 /// Returns the content of `IDENTITY`, or `None` if the file is missing, damaged or of a newer version.
 fn read_valid_owner(directory: &dyn Folder) -> Result<Option<Owner>, StorageError> {
     match read(directory) {

@@ -12,6 +12,7 @@ mod problems;
 mod runbook;
 mod status;
 mod terminal;
+mod values;
 
 use std::process::{Output, Stdio};
 use std::time::{Duration, Instant};

@@ -1,6 +1,5 @@
 //! Parses etcd's flags: with 1 or 2 dashes, with `=` or a space, or as environment variables such as `ETCD_NAME`.
 
-mod duration;
 mod settings;
 mod table;
 #[cfg(test)]
@@ -10,6 +9,7 @@ mod url;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use program::{LogFormat, Logging};
 pub use settings::{EngineChoice, Origin, Settings};
 use table::{Effect, TABLE};
 use tracing::Level;
@@ -46,7 +46,7 @@ impl Action {
     ) -> Result<Self, String> {
         let mut flags = Flags::default();
         let mut arguments = arguments.into_iter().peekable();
-        let is_local = arguments.next_if(|word| word == "local").is_some();
+        let is_local = arguments.next_if(|word| word.trim_end() == "local").is_some();
         let snapshot_file = match arguments.next_if(|word| word == "restore") {
             Some(_) => Some(arguments.next().ok_or("restore needs a file: restore FILE --name=...")?),
             None => None,
@@ -59,7 +59,7 @@ impl Action {
             };
             let (name, value) = match flag.split_once('=') {
                 Some((name, value)) => (name, Some(value.to_owned())),
-                None => (flag, None),
+                None => (flag.trim_end(), None),
             };
             match name {
                 "help" | "h" => return Ok(Self::Text(table::help())),
@@ -160,18 +160,22 @@ impl Flags {
         is_on(self.value(name))
     }
 
-    /// Returns the level of `--log-level`.
+    /// Returns the logging setup that `--log-level` and `--log-format` select.
     ///
     /// # Errors
-    /// A message that lists the valid levels.
-    pub fn log_level(&self) -> Result<Level, String> {
-        let level = self.value("log-level");
-        match level.to_ascii_lowercase().as_str() {
+    /// A message that lists the valid values.
+    pub fn logging(&self) -> Result<Logging, String> {
+        let format = match self.given("log-format") {
+            Some(name) => name.parse().map_err(|remedy| format!("--log-format={name}: {remedy}"))?,
+            None => LogFormat::from_environment()?,
+        };
+        let level = self.given("log-level").map(|level| match level.to_ascii_lowercase().as_str() {
             "dpanic" | "panic" | "fatal" => Ok(Level::ERROR),
             name => {
                 name.parse().map_err(|_| format!("--log-level={level}: write error, warn, info or debug"))
             }
-        }
+        });
+        Ok(Logging::new(format).level(level.transpose()?))
     }
 
     /// Returns these flags with `name` set to `value`.

@@ -4,11 +4,11 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
+use program::{duration, size};
 use quorate::{NodeConfig, NodeId};
 use quorate_etcd::{Announcement, PortServices, Retention, ServerConfig, member_id};
 
 use super::Flags;
-use super::duration::duration;
 use super::url::{address, is_encrypted, list};
 
 /// Interval at which the members compare state digests. The store updates its digest incrementally, so a comparison costs 1 entry per member.
@@ -177,7 +177,7 @@ fn origin(flags: &Flags, name: &str, peer_urls: &[String]) -> Result<Origin, Str
     };
     // A member may be listed several times, once for each of its URLs.
     let mut members: Vec<(String, Vec<String>)> = Vec::new();
-    for part in flags.value("initial-cluster").split(',').filter(|part| !part.trim().is_empty()) {
+    for part in program::list::split(flags.value("initial-cluster")) {
         let Some((listed, url)) = part.split_once('=') else {
             return Err(format!("--initial-cluster: {part:?} has no name; write NAME=http://HOST:PORT"));
         };
@@ -209,8 +209,7 @@ fn origin(flags: &Flags, name: &str, peer_urls: &[String]) -> Result<Origin, Str
 fn node_config(flags: &Flags) -> Result<NodeConfig, String> {
     let millis = |flag: &str| {
         let value = flags.value(flag);
-        let millis = value.parse().map(Duration::from_millis);
-        millis.map_err(|_| format!("--{flag}={value}: write a number of milliseconds"))
+        duration::milliseconds(value).map_err(|remedy| format!("--{flag}={value}: {remedy}"))
     };
     let (heartbeat, election) = (millis("heartbeat-interval")?, millis("election-timeout")?);
     let config = NodeConfig::default()
@@ -245,12 +244,14 @@ fn with_placement(mut config: NodeConfig, flags: &Flags) -> Result<NodeConfig, S
 
 fn server(flags: &Flags, node_config: &NodeConfig) -> Result<ServerConfig, String> {
     let (lifetime, cost) = (flags.value("auth-token-ttl"), flags.value("bcrypt-cost"));
-    let seconds = lifetime.parse::<u64>().ok().filter(|seconds| *seconds > 0);
-    let seconds = seconds.ok_or_else(|| format!("--auth-token-ttl={lifetime}: write a number of seconds"))?;
+    let token_lifetime = duration::seconds(lifetime).ok().filter(|lifetime| lifetime.as_secs() > 0);
+    let token_lifetime = token_lifetime.ok_or_else(|| {
+        format!("--auth-token-ttl={lifetime}: write a number of seconds, or a time such as 1h30m")
+    })?;
     let bcrypt_cost = cost.parse::<u32>().ok().filter(|cost| (4..=31).contains(cost));
     let config = ServerConfig::default()
         .election_timeout(node_config.election_timeout_min)
-        .token_lifetime(Duration::from_secs(seconds))
+        .token_lifetime(token_lifetime)
         .bcrypt_cost(
             bcrypt_cost.ok_or_else(|| format!("--bcrypt-cost={cost}: write a number from 4 to 31"))?,
         );
@@ -260,14 +261,12 @@ fn server(flags: &Flags, node_config: &NodeConfig) -> Result<ServerConfig, Strin
 
 fn retention(flags: &Flags) -> Result<Option<Retention>, String> {
     let (mode, amount) = (flags.value("auto-compaction-mode"), flags.value("auto-compaction-retention"));
-    let invalid = |form: &str| format!("--auto-compaction-retention={amount}: write {form}");
-    let retention = match (mode, amount.parse::<u64>()) {
-        ("periodic", Ok(hours)) => Retention::Time(Duration::from_secs(hours.saturating_mul(3600))),
-        ("periodic", Err(_)) => {
-            Retention::Time(duration(amount).ok_or_else(|| invalid("a time, such as 30m"))?)
-        }
-        ("revision", Ok(revisions)) => Retention::Revisions(revisions),
-        ("revision", Err(_)) => return Err(invalid("a number of revisions, such as 1000")),
+    let invalid = |remedy: &str| format!("--auto-compaction-retention={amount}: {remedy}");
+    let retention = match mode {
+        "periodic" => Retention::Time(duration::hours(amount).map_err(|remedy| invalid(&remedy))?),
+        "revision" => Retention::Revisions(
+            size::count(amount).map_err(|_| invalid("write a number of revisions, such as 1000"))?,
+        ),
         _ => return Err(format!("--auto-compaction-mode={mode}: write periodic or revision")),
     };
     let is_off = matches!(retention, Retention::Time(Duration::ZERO) | Retention::Revisions(0));

@@ -5,7 +5,6 @@ use std::time::Duration;
 use proptest::prelude::*;
 use quorate_etcd::{Retention, member_id};
 
-use super::duration::duration;
 use super::*;
 
 fn read(arguments: &[&str], environment: &[(&str, &str)]) -> Result<Flags, String> {
@@ -113,7 +112,7 @@ fn invalid_flag_error_names_flag_and_remedy() {
         (&["--initial-cluster=default=http://a:1"], "write the same"),
         (&["--initial-cluster=http://a:1"], "has no name"),
         (&["--initial-cluster-state=old"], "write new or existing"),
-        (&["--heartbeat-interval=1s"], "--heartbeat-interval=1s: write a number of milliseconds"),
+        (&["--heartbeat-interval=1x"], "--heartbeat-interval=1x: write a number of milliseconds"),
         (&["--heartbeat-interval=900"], "--heartbeat-interval or --election-timeout"),
         (&["--leader-priority=256"], "--leader-priority=256: write a number from 0 to 255"),
         (&["--leader-placement=near"], "--leader-placement=near: write rank or latency"),
@@ -179,15 +178,23 @@ fn local_members_share_initial_cluster() {
 }
 
 #[test]
-fn duration_in_go_syntax_is_parsed() {
-    for (text, millis) in
-        [("30m", 1_800_000), ("1h30m", 5_400_000), ("1.5s", 1500), ("500ms", 500), ("0s", 0)]
-    {
-        assert_eq!(duration(text), Some(Duration::from_millis(millis)), "{text}");
-    }
-    for text in ["", "5", "m", "5 m", "5x", "-5m", "1..5s", "99999999999999999999h"] {
-        assert_eq!(duration(text), None, "{text}");
-    }
+fn values_with_units_and_short_addresses_are_parsed() {
+    let settings = settings(&[
+        "--heartbeat-interval=0.05s",
+        "--election-timeout=1.5s",
+        "--auth-token-ttl=1h30m",
+        "--auto-compaction-retention=1d",
+        "--listen-client-urls=2379 tcp://[::1]:2381,\r",
+        "--initial-cluster=default=http://localhost:2380 other=http://other:2380",
+    ])
+    .unwrap();
+    assert_eq!(settings.node_config.heartbeat, Duration::from_millis(50));
+    assert_eq!(settings.node_config.election_timeout_min, Duration::from_millis(1500));
+    assert_eq!(settings.server.token_lifetime, Duration::from_secs(5400));
+    assert_eq!(settings.retention, Some(Retention::Time(Duration::from_secs(86_400))));
+    let addresses: Vec<_> = settings.ports.iter().map(|port| port.address.as_str()).collect();
+    assert_eq!(addresses, ["0.0.0.0:2379", "[::1]:2381"]);
+    assert_eq!(settings.origin.members.len(), 2);
 }
 
 proptest! {
@@ -200,7 +207,6 @@ proptest! {
     #[test]
     fn parser_arbitrary_value_never_panics(flag in 0..TABLE.len(), value in "\\PC{0,30}") {
         let _ = settings(&[&format!("--{}={value}", TABLE[flag].name)]);
-        let _ = duration(&value);
     }
 
     #[test]

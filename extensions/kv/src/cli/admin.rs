@@ -20,7 +20,7 @@ const REPLY_BYTES_MAX: usize = 1 << 20;
 pub(crate) async fn run(options: &AdminOptions) -> Result<(), String> {
     let password = match &options.password_file {
         Some(file) => Some(passwords::read(file)?),
-        None => env::var("REDISCLI_AUTH").ok(),
+        None => env::var("REDISCLI_AUTH").ok().filter(|password| !password.is_empty()),
     };
     let tls = options.tls_ca.as_deref().map(client_tls_from).transpose()?;
     let (endpoint, words) = (&options.endpoint, words(&options.admin_request));

@@ -4,7 +4,6 @@
 //! whether the command may have been applied. Each run has a new session, so a command that is repeated in another run may be applied twice.
 
 use std::convert::identity;
-use std::env;
 use std::io::{self, BufRead, Read, Write};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -33,7 +32,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Executes the commands and prints the replies. An error states whether the command may have been applied.
 pub(crate) async fn run(options: ClientOptions) -> Result<(), String> {
-    let config = ClientConfig::default().deadline(Duration::from_secs(options.deadline));
+    let config = ClientConfig::default().deadline(options.deadline);
     let servers = unique_peers(&options.servers, "--servers")?;
     let credentials = credentials(options.secret_file, options.tls_ca)?;
     let members = Remote::members_with_credentials(options.cluster, servers.iter(), credentials);
@@ -52,14 +51,13 @@ pub(crate) async fn run(options: ClientOptions) -> Result<(), String> {
     done
 }
 
-/// Loads the credentials from the given files, or else from the files that the environment names.
+/// Loads the credentials from the given files.
 fn credentials(secret: Option<PathBuf>, authority: Option<PathBuf>) -> Result<ClientCredentials, String> {
-    let or_from_env = |file: Option<PathBuf>, name| file.or_else(|| env::var_os(name).map(PathBuf::from));
     let mut credentials = ClientCredentials::default();
-    if let Some(file) = or_from_env(secret, "QUORATE_SECRET_FILE") {
+    if let Some(file) = secret {
         credentials = credentials.secret(Secret::from_file(file).map_err(|error| error.to_string())?);
     }
-    if let Some(file) = or_from_env(authority, "QUORATE_TLS_CA") {
+    if let Some(file) = authority {
         let tls = client_tls_from(&file)?;
         #[cfg(feature = "tls")]
         return Ok(credentials.tls(tls));

@@ -2,15 +2,15 @@
 
 mod admin;
 mod client;
+mod cluster_name;
 mod logging;
 mod options;
 mod recover;
 mod restore;
 mod serve;
 
+use std::env;
 use std::process::ExitCode;
-
-use clap::{CommandFactory, FromArgMatches};
 
 use crate::console;
 use options::{Options, Subcommand};
@@ -20,9 +20,11 @@ use options::{Options, Subcommand};
 /// Creates its own tokio runtime, so the caller must not be inside a runtime. Exits the process on `--help`, `--version` and invalid arguments.
 #[tokio::main(flavor = "current_thread")]
 pub async fn run(program: &str) -> ExitCode {
-    let mut command = Options::command().display_name(program);
-    let options = Options::from_arg_matches(&command.get_matches_mut());
-    let options = options.unwrap_or_else(|error| error.format(&mut command).exit());
+    let mut options = Options::read(program, env::args_os()).unwrap_or_else(|error| error.exit());
+    if let Some(member) = options.member_options() {
+        logging::init(member.log);
+    }
+    cluster_name::resolve(&mut options).await;
     let outcome = match options.subcommand {
         None => serve::run_three(options).await,
         Some(Subcommand::Node(node)) => serve::run_one(node, false).await,
@@ -35,7 +37,7 @@ pub async fn run(program: &str) -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(message) => {
-            console::warn(message);
+            console::fail(message);
             ExitCode::FAILURE
         }
     }

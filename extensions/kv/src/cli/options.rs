@@ -1,9 +1,12 @@
 //! [`Options`]: the command line.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::str::FromStr;
+use std::time::Duration;
 
-use clap::{ArgGroup, Args, Parser};
+use clap::{ArgGroup, Args, CommandFactory, Parser};
+use program::{address, command_line, duration};
 use quorate::transport::Peers;
 
 use crate::cli::restore::Restore;
@@ -12,7 +15,7 @@ use crate::member::discovery::DiscoveryOptions;
 use crate::member::http::Http;
 use crate::member::options::MemberOptions;
 use crate::protocol::admin::AdminRequest;
-use crate::units::{connect_address, listen_address, member_id, seconds};
+use crate::units::{connect_address, listen_address, member_id, name};
 
 /// A replicated key-value store for clients of the Redis protocol. Without a subcommand, runs 3 nodes on this machine, with clients at the
 /// ports 6401 to 6403.
@@ -35,6 +38,25 @@ pub(crate) struct Options {
     pub http_port: Option<u16>,
     #[command(flatten)]
     pub common: MemberOptions,
+}
+
+impl Options {
+    /// Parses `words` and the environment. `--version` prints `program` as the name.
+    pub(crate) fn read(
+        program: &str,
+        words: impl IntoIterator<Item = impl Into<OsString>>,
+    ) -> Result<Self, clap::Error> {
+        command_line::try_parse(Self::command().display_name(program), words)
+    }
+
+    /// Returns the options of the members that this command runs, if it runs any.
+    pub(crate) const fn member_options(&self) -> Option<&MemberOptions> {
+        match &self.subcommand {
+            None => Some(&self.common),
+            Some(Subcommand::Node(node) | Subcommand::Join(node)) => Some(&node.common),
+            Some(_) => None,
+        }
+    }
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -68,16 +90,16 @@ pub(crate) struct Recovery {
     #[arg(long, default_value = "kv", value_name = "NAME")]
     pub cluster: String,
     /// The name of the new cluster, which must differ from the old name.
-    #[arg(long, value_name = "NAME", requires_all = ["into", "accept_loss_of"])]
+    #[arg(long, value_name = "NAME", value_parser = name, requires_all = ["into", "accept_loss_of"])]
     pub new_cluster: Option<String>,
     /// The data directory of the new member. It is created, and must be empty.
     #[arg(long, value_name = "DIR", requires = "new_cluster")]
     pub into: Option<PathBuf>,
     /// Accepts the possible loss of data, for the disk with this store ID only. Without this option, the possible loss is only shown.
-    #[arg(long, value_name = "STORE", requires = "new_cluster")]
+    #[arg(long, value_name = "STORE", value_parser = name, requires = "new_cluster")]
     pub accept_loss_of: Option<String>,
     /// The ID of the new member. By default the ID of the surviving member.
-    #[arg(long, alias = "founder", value_name = "ID")]
+    #[arg(long, alias = "founder", value_name = "ID", value_parser = member_id)]
     pub initial_member: Option<u64>,
     /// All initial members of the new cluster, such as 1,2,3. Run this command for each of them, from the same surviving member. By default
     /// the cluster starts with a single member, and the others are added later.
@@ -89,20 +111,20 @@ pub(crate) struct Recovery {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ClientOptions {
     /// The members and their --client-listen addresses, such as 1=10.0.0.1:7401,2=10.0.0.2:7401. The list may include stopped members.
-    #[arg(long, value_name = "ID=ADDR", value_delimiter = ',', required = true)]
+    #[arg(long, alias = "endpoints", value_name = "ID=ADDR", value_delimiter = ',', required = true)]
     pub servers: Vec<Peer>,
     /// The cluster's name.
-    #[arg(long, default_value = "kv", value_name = "NAME")]
+    #[arg(long, default_value = "kv", value_name = "NAME", value_parser = name)]
     pub cluster: String,
-    /// A file with the secret, if the members require a secret. By default the file that QUORATE_SECRET_FILE names.
-    #[arg(long, value_name = "FILE")]
+    /// A file with the secret, if the members require a secret.
+    #[arg(long, value_name = "FILE", env = "QUORATE_SECRET_FILE")]
     pub secret_file: Option<PathBuf>,
-    /// Connects with TLS, and trusts the CA certificate in this file. By default the file that QUORATE_TLS_CA names.
-    #[arg(long, value_name = "FILE")]
+    /// Connects with TLS, and trusts the CA certificate in this file.
+    #[arg(long, value_name = "FILE", env = "QUORATE_TLS_CA")]
     pub tls_ca: Option<PathBuf>,
     /// The timeout of a command, including retries on other members.
-    #[arg(long, default_value_t = 30, value_name = "SECONDS", value_parser = deadline)]
-    pub deadline: u64,
+    #[arg(long, default_value = "30", value_name = "SECONDS", value_parser = deadline)]
+    pub deadline: Duration,
     /// The command: its name and its arguments, such as INCR visits.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "WORD")]
     pub words: Vec<String>,
@@ -112,7 +134,7 @@ pub(crate) struct ClientOptions {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AdminOptions {
     /// The address at which any member serves Redis clients. A port alone means this machine.
-    #[arg(long, alias = "client", default_value = "127.0.0.1:6401", value_name = "ADDR", value_parser = connect_address)]
+    #[arg(long, aliases = ["client", "endpoints"], default_value = "127.0.0.1:6401", value_name = "ADDR", value_parser = connect_address)]
     pub endpoint: String,
     /// A file with the password of the user `admin`, if the member requires a password. By default the password is taken from REDISCLI_AUTH.
     #[arg(long, value_name = "FILE")]
@@ -148,7 +170,13 @@ pub(crate) struct NodeOptions {
     pub peer_listen: String,
     /// The members and the addresses at which this member reaches them, such as 1=10.0.0.1:7000,2=10.0.0.2:7000. May be repeated. An initial
     /// member also lists itself.
-    #[arg(long = "peer", value_name = "ID=ADDR", value_delimiter = ',', required_unless_present = "seeds")]
+    #[arg(
+        long = "peer",
+        alias = "peers",
+        value_name = "ID=ADDR",
+        value_delimiter = ',',
+        required_unless_present = "seeds"
+    )]
     pub peers: Vec<Peer>,
     #[command(flatten)]
     pub discovery: DiscoveryOptions,
@@ -206,12 +234,14 @@ impl FromStr for Peer {
         if address.is_empty() || address.contains(|sign: char| sign.is_whitespace() || "=;,".contains(sign)) {
             return Err(FORM);
         }
-        Ok(Self { id, address: address.to_owned() })
+        Ok(Self { id, address: address::connect_or_verbatim(address) })
     }
 }
 
-fn deadline(text: &str) -> Result<u64, String> {
-    seconds(text, 1..=86_400)
+fn deadline(text: &str) -> Result<Duration, String> {
+    let range = Duration::from_millis(1)..=Duration::from_secs(86_400);
+    let deadline = Some(duration::seconds(text)?).filter(|deadline| range.contains(deadline));
+    deadline.ok_or_else(|| "write a time from 1ms to 1d".to_owned())
 }
 
 #[cfg(test)]
@@ -226,7 +256,7 @@ mod tests {
         let mut words =
             vec!["kv", "node", "--id", &id, "--data", "d", "--listen", "c:1", "--peer-listen", "p:1"];
         words.extend(peers.iter().flat_map(|peer| ["--peer", *peer]));
-        match Options::try_parse_from(words).map_err(|error| error.to_string())?.subcommand {
+        match Options::read("kv", words).map_err(|error| error.to_string())?.subcommand {
             Some(Subcommand::Node(node)) => Ok(node),
             other => panic!("parsed as {other:?}"),
         }
@@ -235,10 +265,12 @@ mod tests {
     #[test]
     fn peers_in_any_form_parse_to_same_list() {
         let all = Peers::from([(1, "a:7000"), (2, "b:7000"), (3, "c:7000")]);
-        let forms: [&[&str]; 4] = [
+        let forms: [&[&str]; 6] = [
             &["1=a:7000", "2=b:7000", "3=c:7000"],
             &["1=a:7000,2=b:7000,3=c:7000"],
             &["1=a:7000, 2=b:7000 , 3 = c:7000"],
+            &["1=a:7000 2=b:7000 3=c:7000"],
+            &["1=http://a:7000,2=tcp://b:7000/,3=c:7000,\r"],
             &["3=c:7000,1=a:7000", "2=b:7000"],
         ];
         for form in forms {
@@ -283,9 +315,7 @@ mod tests {
 
     #[test]
     fn peers_malformed_fail_with_expected_form() {
-        for wrong in
-            ["1=a:7000;2=b:7000", "1=a:7000 2=b:7000", "1=a:7000,", "1=", "=a:7000", "a:7000", "one=a:7000"]
-        {
+        for wrong in ["1=a:7000;2=b:7000", "1=a:7000 b:7000", ",", "1=", "=a:7000", "a:7000", "one=a:7000"] {
             let message = node(1, &[wrong]).expect_err(wrong);
             assert!(message.contains("such as 1"), "{wrong}: {message}");
         }

@@ -9,7 +9,6 @@ use tokio::signal::ctrl_c;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-use crate::cli::logging;
 use crate::cli::options::{NodeOptions, Options};
 use crate::console;
 use crate::credentials::LoadedCredentials;
@@ -18,7 +17,6 @@ use crate::member::{Member, Running};
 
 /// Runs a cluster of 3 members in this process. The members communicate over TCP.
 pub(crate) async fn run_three(options: Options) -> Result<(), String> {
-    logging::init();
     console::print(format_args!("data in {}", options.data.display()));
     let mut listeners = Vec::new();
     for id in 1..=3_u64 {
@@ -74,7 +72,6 @@ fn http_of(id: u64, first_port: Option<u16>) -> Http {
 
 /// Runs a single member: an initial member or, if `joins` is set, a member that waits to be added.
 pub(crate) async fn run_one(options: NodeOptions, joins: bool) -> Result<(), String> {
-    logging::init();
     let with_node_id =
         |message: String| options.id.map_or(message.clone(), |id| format!("node {id}: {message}"));
     let credentials = options.credentials.load().map_err(with_node_id)?;

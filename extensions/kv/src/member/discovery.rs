@@ -9,14 +9,14 @@ use quorate_discovery::{Assignment, Discovery, DiscoveryConfig};
 
 use crate::console;
 use crate::credentials::LoadedCredentials;
-use crate::units::seconds;
+use crate::units::{connect_address, seconds};
 
 /// The command-line options for discovery.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DiscoveryOptions {
     /// Finds the members by gossip, instead of --id and --peer. Lists the --peer-listen addresses of 3 or more machines of the cluster, the same
     /// on every machine. Gossip uses UDP on those ports.
-    #[arg(long, value_name = "ADDR", value_delimiter = ',', requires = "expect", conflicts_with_all = ["id", "peers"])]
+    #[arg(long, value_name = "ADDR", value_delimiter = ',', value_parser = connect_address, requires = "expect", conflicts_with_all = ["id", "peers"])]
     pub seeds: Vec<String>,
     /// The number of machines with which a new cluster bootstraps. The same on every machine.
     #[arg(long, value_name = "COUNT", requires = "seeds")]
@@ -29,7 +29,7 @@ pub(crate) struct DiscoveryOptions {
     #[arg(long, requires = "seeds")]
     pub no_follow_moves: bool,
     /// The address at which the other machines reach this machine, if it differs from --peer-listen, such as behind a port mapping.
-    #[arg(long, value_name = "ADDR", requires = "seeds")]
+    #[arg(long, value_name = "ADDR", value_parser = program::address::advertised, requires = "seeds")]
     pub peer_advertise: Option<String>,
 }
 

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use program::LogOptions;
 use quorate::NodeConfig;
 use quorate::config::{FileLogConfig, LeaderPlacement, RecoveryMode};
 
 use crate::member::client_port::ClientSecrets;
 use crate::protocol::limits::Limits;
 use crate::server::passwords::PasswordOptions;
-use crate::units::milliseconds;
+use crate::units::{milliseconds, name};
 
 /// The engines that are compiled in.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -39,10 +40,10 @@ pub(crate) struct MemberOptions {
     #[arg(long, default_value_t = 2000, value_name = "MS", value_parser = election_timeout)]
     pub election_timeout_ms: u64,
     /// This member's zone, for --preferred-zone.
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = name)]
     pub zone: Option<String>,
     /// The zone that should have the leader. The same on every member.
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = name)]
     pub preferred_zone: Option<String>,
     /// This member's priority as a leader, from 0 to 255. Leadership moves to the member with the highest priority. The preferred zone ranks
     /// above any priority.
@@ -50,7 +51,7 @@ pub(crate) struct MemberOptions {
     pub leader_priority: u8,
     /// With `rank`, only zone and priority move leadership. With `latency`, it also moves to where writes are quickest. The same on every
     /// member.
-    #[arg(long, default_value = "rank", value_name = "RULE")]
+    #[arg(long, default_value = "rank", value_name = "RULE", value_parser = |text: &str| text.trim().parse::<LeaderPlacement>())]
     pub leader_placement: LeaderPlacement,
     /// Quarantines a damaged log and rejoins the cluster. The member does not vote until it has been readmitted and has caught up. Without this
     /// option, a member with a damaged log does not start.
@@ -66,6 +67,8 @@ pub(crate) struct MemberOptions {
     pub client_secrets: ClientSecrets,
     #[command(flatten)]
     pub limits: Limits,
+    #[command(flatten)]
+    pub log: LogOptions,
 }
 
 impl MemberOptions {

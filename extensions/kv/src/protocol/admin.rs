@@ -29,6 +29,7 @@ pub(crate) enum AdminRequest {
         #[arg(value_parser = member_id)]
         id: u64,
         /// The address at which the other members reach it, such as 10.0.0.4:7000.
+        #[arg(value_parser = program::address::advertised)]
         address: String,
     },
     /// Promotes a learner to voter, once it has caught up.
@@ -52,6 +53,7 @@ pub(crate) enum AdminRequest {
         #[arg(value_parser = member_id)]
         id: u64,
         /// The address at which the other members reach it, such as 10.0.0.5:7000.
+        #[arg(value_parser = program::address::advertised)]
         address: String,
     },
     /// Takes a snapshot on the contacted member. The snapshot contains every acknowledged write.

@@ -45,8 +45,7 @@ fn command_bytes(text: &str) -> Result<usize, String> {
 
 /// Parses a count of at least 1.
 fn count(text: &str) -> Result<usize, String> {
-    let number = text.trim().replace('_', "").parse();
-    at_least(1, number.map_err(|_| "write a whole number, such as 1000".to_owned())?)
+    at_least(1, usize::try_from(program::size::count(text)?).unwrap_or(usize::MAX))
 }
 
 fn at_least(least: usize, number: usize) -> Result<usize, String> {

@@ -73,16 +73,23 @@ fn library_warnings_are_printed() {
     };
     let line =
         wait_for_log_line(&cluster, &mut cluster.command(1), "refused a connection", connect_to_peer_port);
-    assert!(line.starts_with("kv: node 1: refused a connection address=127.0.0.1:"), "{line}");
+    assert!(
+        line.contains(" WARN ") && line.contains("refused a connection") && line.contains("127.0.0.1:"),
+        "{line}"
+    );
     let mut all = cluster.command(1);
     let line = wait_for_log_line(&cluster, all.env("RUST_LOG", "info"), " INFO ", || ());
     assert!(line.contains("node{id=1 cluster=kv}"), "{line}");
-    wait_for_log_line(
-        &cluster,
-        cluster.command(1).env("RUST_LOG", "quorate=loud"),
-        "RUST_LOG is \"quorate=loud\"",
-        || (),
-    );
+}
+
+#[test]
+fn invalid_log_filter_is_reported() {
+    let cluster = Cluster::unstarted(&[]);
+    for filter in ["verbose", "quorate=loud"] {
+        let reported = format!("RUST_LOG is {filter:?}");
+        let line = wait_for_log_line(&cluster, cluster.command(1).env("RUST_LOG", filter), &reported, || ());
+        assert!(line.contains("write error, warn, info, debug or trace"), "{line}");
+    }
 }
 
 /// The client keeps sending, and never reads.

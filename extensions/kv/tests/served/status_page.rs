@@ -92,10 +92,7 @@ fn open_status_page_causes_warning_or_prevents_start() {
     let [port, clients] = free_ports();
     let open = ["--http", &format!("0.0.0.0:{port}")];
     let line = wait_for_log_line(&cluster, cluster.command(1).args(open), "can read it", || ());
-    assert!(
-        line.starts_with("kv: node 1: the status page at") && line.ends_with("set --requirepass-file"),
-        "{line}"
-    );
+    assert!(line.contains("the status page at") && line.contains("set --requirepass-file"), "{line}");
 
     let mut secret = NamedTempFile::new().expect("a file for the test");
     secret.write_all(b"0123456789abcdef").expect("the file is writable");

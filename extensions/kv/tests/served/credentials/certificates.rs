@@ -138,8 +138,8 @@ fn sighup_with_invalid_certificate_keeps_previous() {
     let errors = BufReader::new(process.0.stderr.take().expect("stderr is piped"));
     let mut lines = errors.lines().map_while(Result::ok);
     for audience in ["members", "clients"] {
-        let begins = format!("kv: node 3: for {audience}: the node's certificate cannot be read as PEM");
-        let output = lines.find(|line| line.starts_with(&begins)).expect("each certificate has a warning");
+        let begins = format!("node 3: for {audience}: the node's certificate cannot be read as PEM");
+        let output = lines.find(|line| line.contains(&begins)).expect("each certificate has a warning");
         assert!(output.ends_with("; it keeps the previous credentials"), "{output}");
     }
     cluster.set(3, "k", "v");

@@ -51,9 +51,9 @@ impl Recorder for CountingRecorder {
 fn idle_counter_is_touched_for_a_week() {
     let recorder = CountingRecorder::default();
     with_local_recorder(&recorder, || {
-        let mut metrics = Metrics::new(&identity(), None);
+        let mut exporter = Exporter::new(&identity(), None);
         let minutes = (0..7 * 24 * 60).map(|minute| Time::ZERO + Duration::from_secs(60 * minute));
-        minutes.for_each(|now| metrics.touch(now));
+        minutes.for_each(|now| exporter.touch(now));
     });
     assert_eq!(recorder.0.0.load(Ordering::Relaxed), 7 * 24 * 60);
 }

@@ -1,0 +1,115 @@
+//! Parses a command line with clap, and accepts for every flag what clap alone rejects.
+//!
+//! * A flag with `value_delimiter = ','` takes any [`list`].
+//! * An environment variable that is empty counts as unset. Whitespace around its value is ignored.
+//! * Whitespace around flags, subcommands, integers and choices is ignored. The last word of a line in a script with Windows line endings
+//!   ends with a carriage return.
+//!
+//! Other arguments stay as they are, because whitespace may be part of a path, a password or a key.
+
+use std::any::TypeId;
+use std::env;
+use std::ffi::OsString;
+
+use clap::{Arg, Command, Parser};
+
+use crate::list;
+
+/// Parses the arguments and the environment of this process. Exits on `--help`, `--version` and invalid arguments.
+pub fn parse<P: Parser>() -> P {
+    try_parse(P::command(), env::args_os()).unwrap_or_else(|error| error.exit())
+}
+
+/// Parses `words`, which begin with the program's name, and the environment of this process. `command` must be derived from `P`.
+pub fn try_parse<P: Parser>(
+    command: Command,
+    words: impl IntoIterator<Item = impl Into<OsString>>,
+) -> Result<P, clap::Error> {
+    let mut command = with_clean_environment(command);
+    // Building copies global flags into the subcommands.
+    let mut built = command.clone();
+    built.build();
+    let words = clean_words(&built, words.into_iter().map(Into::into));
+    let matches = command.try_get_matches_from_mut(words)?;
+    P::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
+}
+
+fn with_clean_environment(command: Command) -> Command {
+    let clean = |arg: Arg| {
+        let Some(value) = arg.get_env().and_then(|name| env::var(name).ok()) else { return arg };
+        match clean_value(&arg, value.trim()) {
+            clean if clean.is_empty() => arg.env(None),
+            clean if clean == value => arg,
+            // clap cannot be given another value of a variable. A default has the same precedence, and must be static.
+            clean => arg.env(None).default_value(&*clean.leak()).required(false),
+        }
+    };
+    command.mut_args(clean).mut_subcommands(with_clean_environment)
+}
+
+/// Follows `words` through the subcommands, and cleans each word according to its role. Unknown words stay, so that clap reports them.
+fn clean_words(mut command: &Command, mut words: impl Iterator<Item = OsString>) -> Vec<OsString> {
+    let mut clean: Vec<OsString> = words.next().into_iter().collect();
+    let mut position = 0;
+    while let Some(word) = words.next() {
+        let text = word.to_str().unwrap_or_default();
+        let (name, value) =
+            text.split_once('=').map_or((text.trim(), None), |(name, value)| (name, Some(value)));
+        if let Some(flag) = find_flag(command, name) {
+            clean.push(
+                value.map_or_else(
+                    || name.into(),
+                    |value| format!("{name}={}", clean_value(flag, value)).into(),
+                ),
+            );
+            if value.is_none() && flag.get_action().takes_values() {
+                clean.extend(words.next().map(|word| clean_word(flag, word)));
+            }
+        } else if let Some(subcommand) = command.find_subcommand(text.trim()) {
+            clean.push(text.trim().into());
+            (command, position) = (subcommand, 0);
+        } else {
+            let positional = command.get_positionals().nth(position).filter(|_| !text.starts_with('-'));
+            let Some(positional) = positional.filter(|it| !it.is_trailing_var_arg_set()) else {
+                clean.push(word);
+                break;
+            };
+            clean.push(clean_word(positional, word));
+            position += 1;
+        }
+    }
+    clean.extend(words);
+    clean
+}
+
+/// Returns the flag that `word` names, such as `--endpoint` or `-e`.
+fn find_flag<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
+    command.get_arguments().find(|arg| match word.strip_prefix("--") {
+        Some(long) => {
+            arg.get_long() == Some(long) || arg.get_all_aliases().is_some_and(|all| all.contains(&long))
+        }
+        None => arg.get_short().is_some_and(|short| word == format!("-{short}")),
+    })
+}
+
+fn clean_word(arg: &Arg, word: OsString) -> OsString {
+    word.into_string().map_or_else(|word| word, |text| clean_value(arg, &text).into())
+}
+
+fn clean_value(arg: &Arg, value: &str) -> String {
+    let integers = [
+        TypeId::of::<u8>(),
+        TypeId::of::<u16>(),
+        TypeId::of::<u32>(),
+        TypeId::of::<u64>(),
+        TypeId::of::<usize>(),
+    ];
+    let is_integer = integers.into_iter().any(|integer| arg.get_value_parser().type_id() == integer);
+    if arg.get_value_delimiter() == Some(',') {
+        list::split(value).join(",")
+    } else if is_integer || !arg.get_possible_values().is_empty() {
+        value.trim().to_owned()
+    } else {
+        value.to_owned()
+    }
+}

@@ -1,0 +1,25 @@
+//! Escapes the characters with which text could forge a log line or control a terminal.
+
+use std::fmt::Write;
+
+/// Returns `text` with its control characters escaped as in JSON, such as `\n` and `\u001b`. The result is a single line.
+pub fn escaped(text: &str) -> String {
+    let mut line = String::with_capacity(text.len());
+    for sign in text.chars() {
+        match sign {
+            '\n' => line.push_str("\\n"),
+            '\r' => line.push_str("\\r"),
+            '\t' => line.push_str("\\t"),
+            _ if sign.is_control() || changes_layout(sign) => {
+                let _ = write!(line, "\\u{:04x}", u32::from(sign));
+            }
+            _ => line.push(sign),
+        }
+    }
+    line
+}
+
+/// Returns whether `sign` is a Unicode line separator, or changes the direction of the following text.
+const fn changes_layout(sign: char) -> bool {
+    matches!(sign, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}

@@ -1,0 +1,50 @@
+//! The parts that the programs of quorate share: one parser for each kind of command-line value, and the logging setup.
+//!
+//! ```no_run
+//! use std::time::Duration;
+//!
+//! use quorate_program::{LogOptions, address, command_line, duration, size};
+//!
+//! #[derive(clap::Parser)]
+//! struct Options {
+//!     #[arg(long, value_parser = address::listen)]
+//!     listen: String,
+//!     #[arg(long, value_delimiter = ',', value_parser = address::connect)]
+//!     peers: Vec<String>,
+//!     #[arg(long, default_value = "1m30s", value_parser = duration::seconds)]
+//!     timeout: Duration,
+//!     #[arg(long, default_value = "512Mi", value_parser = size::bytes)]
+//!     cache: u64,
+//!     #[command(flatten)]
+//!     log: LogOptions,
+//! }
+//!
+//! let options: Options = command_line::parse();
+//! options.log.init();
+//! ```
+//!
+//! | module | accepts |
+//! |---|---|
+//! | [`duration`] | `1.5s`, `1h30m`, `1d`, `500ms`, or a number in the flag's unit |
+//! | [`size`] | `512Mi`, `1.5GB`, `64k`, or a number of bytes; counts such as `10_000` |
+//! | [`address`] | `host:port`, `[::1]:7000`, a port alone, `http://` and `tcp://` prefixes |
+//! | [`list`] | items between commas or spaces |
+//! | [`name`] | names with surrounding whitespace |
+//! | [`command_line`] | for clap: lists, empty environment variables, and the carriage return of a script with Windows line endings |
+//!
+//! Every parser ignores surrounding whitespace, and its error shows an accepted form.
+
+pub mod address;
+pub mod command_line;
+mod decimal;
+pub mod duration;
+mod escape;
+pub mod list;
+mod logging;
+pub mod name;
+pub mod size;
+#[cfg(test)]
+mod tests;
+
+pub use escape::escaped;
+pub use logging::{LogFormat, LogOptions, Logging};

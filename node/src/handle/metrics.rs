@@ -1,0 +1,18 @@
+//! The method of [`Node`] that reads its counters.
+
+use consensus_api::{Error, StateMachine};
+
+use crate::handle::Node;
+use crate::handle::request::Request;
+use crate::metrics::MetricFamily;
+
+impl<S: StateMachine, D> Node<S, D> {
+    /// Returns the metrics that neither the status nor a health check contains, for the status page. They need no exporter.
+    ///
+    /// # Errors
+    /// [`Error::Stopped`] if the node has stopped.
+    #[doc(hidden)]
+    pub async fn metric_families(&self) -> Result<Vec<MetricFamily>, Error> {
+        Ok(self.shared.call(Request::Metrics).await?.families())
+    }
+}

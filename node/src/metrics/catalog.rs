@@ -1,0 +1,56 @@
+//! The names, labels and descriptions of the metrics that a node counts.
+
+/// The name and the description of a metric.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Description {
+    pub(super) name: &'static str,
+    pub(super) help: &'static str,
+}
+
+/// The name and the value of a label.
+pub(super) type Label = (&'static str, &'static str);
+
+/// Defines [`Series`] and [`COUNTERS`] from one list, so that they have the same order.
+macro_rules! counters {
+    ($($name:literal, $help:literal: $($series:ident $(($label:ident = $value:literal))?),+;)+) => {
+        /// A counter with specific labels. Its discriminant is its position in [`COUNTERS`].
+        #[derive(Clone, Copy, Debug)]
+        pub(super) enum Series {
+            $($($series,)+)+
+        }
+
+        /// Each series of each counter, with the labels that it has in addition to those of its node.
+        pub(super) const COUNTERS: &[(Description, &[Label])] = &[
+            $($((Description { name: $name, help: $help }, &[$((stringify!($label), $value))?]),)+)+
+        ];
+    };
+}
+
+counters! {
+    "quorate_proposals_total", "Commands proposed on this node.": Proposals;
+    "quorate_proposal_bytes_total", "Bytes of commands proposed on this node.": ProposalBytes;
+    "quorate_reads_total", "Linearizable reads requested on this node.": Reads;
+    "quorate_failed_total", "Commands and reads that ended with an error.":
+        FailedRefused(kind = "refused"), FailedUnknown(kind = "unknown");
+    "quorate_writes_total", "Batches submitted to the log.": Writes;
+    "quorate_frames_sent_total", "Frames that the transport took.":
+        ControlFramesSent(lane = "control"), DataFramesSent(lane = "data"), BulkFramesSent(lane = "bulk");
+    "quorate_bytes_sent_total", "Bytes of frames that the transport took.":
+        ControlBytesSent(lane = "control"), DataBytesSent(lane = "data"), BulkBytesSent(lane = "bulk");
+    "quorate_batch_delays_total", "Times that the node delayed proposals to batch them.": BatchDelays;
+    "quorate_frames_dropped_total", "Frames that the transport did not take.": FramesDropped;
+    "quorate_frames_received_total", "Frames received.": FramesReceived;
+    "quorate_bytes_received_total", "Bytes of frames received.": BytesReceived;
+    "quorate_snapshots_taken_total", "Snapshots of this node's own state.": SnapshotsTaken;
+    "quorate_snapshots_received_total", "Snapshots received from a peer.": SnapshotsReceived;
+    "quorate_elections_total", "Elections that this node started.": Elections;
+    "quorate_leader_changes_total", "Times this node learned of another leader.": LeaderChanges;
+}
+
+pub(super) const WRITE_SECONDS: Description = Description {
+    name: "quorate_write_seconds",
+    help: "Time from submitting a batch to the log until it is durable.",
+};
+
+pub(super) const CACHED_BYTES: Description =
+    Description { name: "quorate_cached_bytes", help: "Recent entries held in memory." };
