@@ -3,7 +3,8 @@
 #[doc(inline)]
 pub use client::{
     ByteStream, ClientAccess, ClientCredentials, Dialer, Endpoint, InProcess, Incoming, IncomingSender,
-    Permission, Remote, Reply as ClientReply, Request as ClientRequest, Secret, enable_keepalive,
+    Permission, Remote, Reply as ClientReply, Request as ClientRequest, Secret, WaitingListener,
+    enable_keepalive,
 };
 #[cfg(feature = "tls")]
 #[doc(inline)]

@@ -64,3 +64,4 @@ pub use server::listener::ClientListener;
 pub use server::restore_listener::{BackupUpload, RestoreListener};
 #[cfg(feature = "tls")]
 pub use server::tls::ListenerTls;
+pub use server::waiting_listener::WaitingListener;

@@ -1,5 +1,6 @@
 # Three members of quorate-kv, for Kubernetes 1.28 or newer. Adapt the image, the memory and the disk space.
 # docs/deployment.md gives the reasons, and the steps to update, add and replace members.
+# docs/discovery.md shows how to use --seeds in place of --id and --peer.
 #
 # Create the passwords first: that of clients, that of operators, and the secret that the members share.
 #   kubectl create secret generic kv --from-literal=password=$(openssl rand -hex 32) \
@@ -49,7 +50,7 @@ spec:
       labels:
         app: kv
     spec:
-      terminationGracePeriodSeconds: 30 # a member needs a few seconds to transfer leadership and close its log
+      terminationGracePeriodSeconds: 30 # a member needs a few seconds to transfer leadership and close its log; with --seeds, up to 10 s more
       affinity:
         podAntiAffinity: # each member on a machine of its own
           requiredDuringSchedulingIgnoredDuringExecution:

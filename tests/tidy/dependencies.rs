@@ -28,7 +28,11 @@ const ALLOWED: [(&str, &[&str], &[&str]); 19] = [
         &["quorate-consensus-api", "quorate-node"],
         &["quorate", "quorate-paxos", "quorate-storage-file", "quorate-testkit"],
     ),
-    ("quorate-discovery", &["quorate-consensus-api", "quorate-credentials", "quorate-node"], &["quorate"]),
+    (
+        "quorate-discovery",
+        &["quorate-consensus-api", "quorate-credentials", "quorate-node", "quorate-storage-file"],
+        &["quorate"],
+    ),
     (
         "quorate-partitions",
         &["quorate-consensus-api", "quorate-node"],

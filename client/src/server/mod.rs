@@ -11,3 +11,4 @@ pub(crate) mod restore_listener;
 mod service;
 #[cfg(feature = "tls")]
 pub(crate) mod tls;
+pub(crate) mod waiting_listener;

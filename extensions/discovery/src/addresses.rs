@@ -8,6 +8,7 @@ use tokio::net::{UdpSocket, lookup_host};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
+use crate::diagnosis::other_ip_version;
 use crate::driver::Command;
 use crate::error::DiscoveryError;
 
@@ -15,6 +16,8 @@ use crate::error::DiscoveryError;
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for the name resolution that determines this machine's own address.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Interval between warnings while this machine's own address is unknown.
+const WARN_INTERVAL: Duration = Duration::from_secs(5);
 const RESOLVE_BACKOFF: Duration = Duration::from_millis(200);
 
 /// Returns the seeds normalized, sorted and deduplicated. An item may be a comma-separated list, as in an environment variable.
@@ -42,7 +45,7 @@ pub(crate) async fn advertised_address(
     seeds: &[String],
 ) -> Result<(SocketAddr, String), DiscoveryError> {
     let advertised = advertised.map(Address::to_dial).transpose()?.map(|address| address.to_string());
-    let deadline = Instant::now() + RESOLVE_TIMEOUT;
+    let (deadline, mut warn_at) = (Instant::now() + RESOLVE_TIMEOUT, Instant::now() + WARN_INTERVAL);
     loop {
         let endpoint = match &advertised {
             Some(address) => match resolve(address, local).await.first().copied() {
@@ -58,22 +61,44 @@ pub(crate) async fn advertised_address(
         if let Some(endpoint) = endpoint {
             return Ok((endpoint, advertised.unwrap_or_else(|| Address::from(endpoint).to_string())));
         }
+        if advertised.is_none() && all_have_other_ip_version(seeds, local).await {
+            return Err(DiscoveryError(other_ip_version(seeds, local)));
+        }
+        let problem = match &advertised {
+            Some(address) => {
+                format!(
+                    "cannot resolve the advertised address {address} or a seed; advertise an address that resolves"
+                )
+            }
+            None => format!(
+                "cannot determine the address of this machine, because it has no route to the seeds ({}); correct the seeds, or \
+                 advertise an address",
+                seeds.join(", ")
+            ),
+        };
         if Instant::now() > deadline {
-            return Err(DiscoveryError(match advertised {
-                Some(address) => {
-                    format!(
-                        "cannot resolve the advertised address {address} or a seed; advertise an address that resolves"
-                    )
-                }
-                None => format!(
-                    "cannot determine the address of this machine, because it has no route to the seeds ({}); correct the \
-                     seeds, or advertise an address",
-                    seeds.join(", ")
-                ),
-            }));
+            return Err(DiscoveryError(problem));
+        }
+        if Instant::now() >= warn_at {
+            warn_at += 2 * WARN_INTERVAL;
+            tracing::warn!("discovery retries: {problem}");
         }
         sleep(RESOLVE_BACKOFF).await;
     }
+}
+
+async fn all_have_other_ip_version(seeds: &[String], local: SocketAddr) -> bool {
+    for seed in seeds {
+        if !has_other_ip_version(&lookup(seed).await, local) {
+            return false;
+        }
+    }
+    true
+}
+
+/// Returns true if a name has addresses, but a socket bound to `local` can send to none of them.
+fn has_other_ip_version(found: &[SocketAddr], local: SocketAddr) -> bool {
+    !found.is_empty() && usable(found.to_vec(), local).is_empty()
 }
 
 /// Returns the local IP address of the route to a seed. Sends no packet.
@@ -95,12 +120,20 @@ async fn ip_towards(seeds: &[String], local: SocketAddr) -> Option<IpAddr> {
         .filter(|ip| !ip.is_loopback() || are_all_known)
 }
 
-/// Resolves `host:port` to the addresses that a socket bound to `local` can send to. Returns a single address family, so that a dual-stack
-/// machine does not count twice.
+async fn lookup(address: &str) -> Vec<SocketAddr> {
+    lookup_host(address).await.into_iter().flatten().collect()
+}
+
+/// Resolves `host:port` to the addresses that a socket bound to `local` can send to.
 async fn resolve(address: &str, local: SocketAddr) -> Vec<SocketAddr> {
-    let mut found: Vec<SocketAddr> = lookup_host(address).await.into_iter().flatten().collect();
+    usable(lookup(address).await, local)
+}
+
+/// Returns the addresses that a socket bound to `local` can send to. Returns a single address family, so that a dual-stack machine does not
+/// count twice.
+fn usable(mut found: Vec<SocketAddr>, local: SocketAddr) -> Vec<SocketAddr> {
     // A socket at `[::]` also sends over IPv4.
-    if local.is_ipv4() || found.iter().any(SocketAddr::is_ipv6) {
+    if local.is_ipv4() || !local.ip().is_unspecified() || found.iter().any(SocketAddr::is_ipv6) {
         found.retain(|it| it.is_ipv4() == local.is_ipv4());
     }
     found.sort();
@@ -117,7 +150,13 @@ pub(crate) async fn watch_seed(
 ) {
     let mut known = Vec::new();
     loop {
-        let addresses = resolve(&name, local).await;
+        let found = lookup(&name).await;
+        if has_other_ip_version(&found, local)
+            && commands.send(Command::OtherIpVersion { seed }).await.is_err()
+        {
+            return;
+        }
+        let addresses = usable(found, local);
         if !addresses.is_empty() && addresses != known {
             known.clone_from(&addresses);
             if commands.send(Command::Seed { seed, addresses }).await.is_err() {
@@ -144,6 +183,16 @@ mod tests {
         // The second seed is IPv6, so an IPv4 socket treats it as unresolved.
         let seeds = ["127.0.0.1:7000", "[::1]:7000"].map(str::to_owned);
         assert_eq!(ip_towards(&seeds, ([0; 4], 7001).into()).await, None);
+    }
+
+    #[tokio::test]
+    async fn ipv4_wildcard_with_ipv6_seeds_fails_with_remedy() {
+        let error =
+            advertised_address(([0; 4], 7001).into(), None, &["[::1]:7000".to_owned()]).await.unwrap_err();
+        assert!(
+            error.0.contains("cannot reach [::1]:7000 over IPv4") && error.0.contains("[::]:7001"),
+            "{error}"
+        );
     }
 
     #[tokio::test]

@@ -5,16 +5,17 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use consensus_api::NodeId;
+use consensus_api::{ClusterId, NodeId};
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use crate::assignment::Assignment;
 use crate::autopilot::{Policy, Presence};
-use crate::bootstrap::{Bootstrap, Candidate, Message, Outbox, View};
+use crate::bootstrap::{Bootstrap, Candidate, InitialMembers, Message, Outbox, View};
 use crate::datagram::{Datagram, JoinOutcome, JoinRequest};
 use crate::gossip::Gossip;
 use crate::machine::{Machine, MachineId};
+use crate::profile::{Departure, Origin, Profile};
 use crate::records::Record;
 use crate::seeds::Seeds;
 use crate::state_file::State;
@@ -30,9 +31,12 @@ const REQUEST_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval between checks whether the machine can bootstrap or join a cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+const NO_MEMBER: &str = "no member of the cluster that this machine knows responds";
+const NO_BOOTSTRAP: &str = "no member of an existing cluster responds, and this machine is set not to bootstrap a new cluster; start a \
+                            machine that has the data, or for a new, empty cluster permit the bootstrap (without --no-bootstrap)";
+
 /// The discovery state machine of a single machine.
 pub(crate) struct Agent {
-    expected: usize,
     follows_moves: bool,
     state: State,
     gossip: Gossip,
@@ -67,7 +71,7 @@ impl Agent {
         state: State,
         at: Location,
         seeds: Seeds,
-        expected: usize,
+        profile: Profile,
         policy: Policy,
         mut rng: StdRng,
     ) -> Self {
@@ -83,10 +87,13 @@ impl Agent {
         };
         let (vote, initial) = (state.vote.clone(), state.initial.clone());
         let mut agent = Self {
-            expected,
             follows_moves: policy.follows_moves,
-            gossip: Gossip::new(me, rng.random()),
-            bootstrap: Bootstrap::new(state.machine, expected, policy.voters, vote, initial),
+            bootstrap: Bootstrap::new(state.machine, profile.expected, policy.voters, vote, initial),
+            gossip: Gossip::new(
+                me,
+                Profile { origin: state.origin.0.unwrap_or_default(), ..profile },
+                rng.random(),
+            ),
             state,
             seeds,
             presence: Presence::Member,
@@ -113,6 +120,21 @@ impl Agent {
         &self.gossip
     }
 
+    pub(crate) const fn seeds(&self) -> &Seeds {
+        &self.seeds
+    }
+
+    /// Sets the machine's zone, unless it has a zone already.
+    pub(crate) fn set_default_zone(&mut self, zone: String) {
+        self.gossip.update_profile(|profile| profile.zone = profile.zone.take().or(Some(zone)));
+    }
+
+    /// Tells all machines that this process is about to exit.
+    pub(crate) fn announce_departure(&mut self, departure: Departure) {
+        self.gossip.update_profile(|profile| profile.departure = Some(departure));
+        self.gossip.broadcast_profile();
+    }
+
     /// Returns the reason for which this machine is still waiting to become a member.
     pub(crate) fn wait_reason(&self) -> Option<&str> {
         self.wait_reason.as_deref().filter(|_| self.needs_membership())
@@ -123,7 +145,7 @@ impl Agent {
     }
 
     fn needs_membership(&self) -> bool {
-        !self.is_assigned() || self.presence == Presence::Returning
+        !self.is_assigned() || (self.presence == Presence::Returning && !self.is_adopting())
     }
 
     /// Records the resolved addresses of a seed.
@@ -179,6 +201,7 @@ impl Agent {
             let machines = self.gossip.machines();
             self.probe_seeds(&machines);
             self.update_saved_peers(&machines);
+            self.learn_origin(&machines);
         }
         if now >= self.poll_at && self.needs_membership() {
             self.poll_at = now + POLL_INTERVAL;
@@ -203,16 +226,21 @@ impl Agent {
         if members.is_empty() {
             match self.state.initial {
                 None => self.bootstrap(now, &alive),
-                Some(_) => self.wait_reason = Some("no member of the cluster responds".to_owned()),
+                Some(_) => self.wait_reason = Some(NO_MEMBER.to_owned()),
             }
         } else if now >= self.request_at {
             self.request_at = now + REQUEST_INTERVAL;
             let leader = self.leader.take();
-            let leader = members.iter().find(|member| leader.is_some() && member.node == leader);
-            let to = leader.unwrap_or(&members[self.rng.random_range(0..members.len())]);
+            let leader_machine = members.iter().find(|member| leader.is_some() && member.node == leader);
+            if let (Some(leader), None) = (leader, leader_machine) {
+                self.wait_reason =
+                    Some(format!("the leader, node {leader}, does not respond to gossip (UDP)"));
+            }
+            let to = leader_machine.unwrap_or(&members[self.rng.random_range(0..members.len())]);
             if self.state.initial.is_none() {
                 // Ask for the bootstrap decision first, because this machine may be an initial member.
-                return self.send(vec![(to.id, Message::Ask)], None);
+                self.wait_reason = Some("the members have not admitted this machine yet".to_owned());
+                return self.send(now, vec![(to.id, Message::Ask)], None);
             }
             let (machine, address) = (self.state.machine, self.gossip.me().address.clone());
             let request =
@@ -222,26 +250,54 @@ impl Agent {
     }
 
     fn bootstrap(&mut self, now: Duration, alive: &[Machine]) {
+        if let Some(objection) = self.objection_to_bootstrap(alive) {
+            (self.wait_reason, self.seeds_covered_since) = (Some(objection), None);
+            return;
+        }
         let candidate = |machine: &Machine| Candidate {
             started_at: machine.started_at,
             machine: machine.id,
             address: machine.address.clone(),
+            zone: machine.zone().map(str::to_owned),
         };
         let view = View { candidates: alive.iter().map(candidate).collect(), seeds: self.seeds.clone() };
-        self.wait_reason = view.bootstrap_blocker(self.expected);
+        self.wait_reason = view
+            .bootstrap_blocker(self.gossip.profile().expected)
+            .or_else(|| Some("the machines are about to bootstrap a new cluster".to_owned()));
         let (covered, seeds) = view.seeds.covered(|machine| view.has(machine));
         self.seeds_covered_since = (covered * 2 > seeds).then(|| self.seeds_covered_since.unwrap_or(now));
         if self.seeds_covered_since.is_some_and(|since| now >= since + BOOTSTRAP_DELAY) {
             let outbox = self.bootstrap.tick(now, &view, self.rng.random());
-            self.send(outbox, None);
+            self.send(now, outbox, None);
         }
     }
 
+    /// Returns the reason for which no empty cluster may be bootstrapped, if any: data exists, or the operator has said that it will.
+    fn objection_to_bootstrap(&self, alive: &[Machine]) -> Option<String> {
+        if let Some((node, address)) = alive.iter().find_map(|it| Some((it.node?, &it.address))) {
+            return Some(format!(
+                "the machine at {address} has the log of node {node}, and waits for the other initial members of its cluster; start them"
+            ));
+        }
+        if !self.gossip.profile().bootstraps {
+            return Some(NO_BOOTSTRAP.to_owned());
+        }
+        let objector =
+            alive.iter().find(|it| it.profile.as_ref().is_some_and(|profile| !profile.bootstraps))?;
+        Some(format!(
+            "the machine at {} waits for an existing cluster (--no-bootstrap), and no member responds",
+            objector.address
+        ))
+    }
+
     /// Copies the bootstrap vote and decision into the persistent state, and queues `outbox`. Replies to `sender` go to its source address.
-    fn send(&mut self, outbox: Outbox, sender: Option<(MachineId, SocketAddr)>) {
+    fn send(&mut self, now: Duration, outbox: Outbox, sender: Option<(MachineId, SocketAddr)>) {
         self.state.vote.clone_from(self.bootstrap.vote());
         if self.state.initial.is_none() && self.bootstrap.decided().is_some() {
             (self.state.initial, self.request_at) = (self.bootstrap.decided().cloned(), Duration::ZERO);
+            if self.state.initial_node().is_some() {
+                self.record_beginning(now);
+            }
             self.publish_assignment();
         }
         let from = self.state.machine;
@@ -259,7 +315,7 @@ impl Agent {
         let cluster = self.state.initial.as_ref().map(|initial| initial.cluster);
         self.gossip.set_cluster(cluster);
         self.gossip.update_own_record(|me| (me.node, me.cluster) = (node, node.and(cluster)));
-        if self.initial_node().is_some() {
+        if self.state.initial_node().is_some() {
             self.gossip.broadcast(); // other machines need a known member to send requests to
         }
     }
@@ -274,6 +330,8 @@ impl Agent {
             if machine.is_alive() && self.follows_moves {
                 peers.retain(|_, address| *address != machine.address);
                 peers.insert(node, machine.address.clone());
+            } else if machine.is_alive() && self.is_adopted() {
+                peers.entry(node).or_insert_with(|| machine.address.clone());
             } else if machine.has_left {
                 peers.remove(&node);
             }
@@ -296,9 +354,13 @@ impl Agent {
             // The datagram is for a machine that previously had this address.
             Datagram::Bootstrap { to, .. } | Datagram::Joined { machine: to, .. }
                 if to != self.state.machine => {}
+            // A machine with a log must not take the ID of a new cluster.
+            Datagram::Bootstrap { .. } if self.is_adopting() => {}
+            Datagram::Bootstrap { message: Message::Prepare(_) | Message::Accept(..), .. }
+                if !self.gossip.profile().bootstraps && self.state.initial.is_none() => {}
             Datagram::Bootstrap { from: machine, message, .. } => {
                 let outbox = self.bootstrap.receive(machine, message, self.rng.random());
-                self.send(outbox, Some((machine, from)));
+                self.send(now, outbox, Some((machine, from)));
             }
             Datagram::Join(request) => {
                 let last_node = request.last_node.max(self.state.last_node);
@@ -318,35 +380,110 @@ impl Agent {
         }
     }
 
-    /// Returns this machine's node ID if the machine is an initial member.
-    fn initial_node(&self) -> Option<u64> {
-        let mut members = self.state.initial.as_ref()?.members.iter().zip(1..);
-        members.find_map(|((machine, _), node)| (*machine == self.state.machine).then_some(node))
-    }
-
     /// Returns this machine's node ID, once assigned.
     fn node(&self) -> Option<u64> {
-        self.state.node.or_else(|| self.initial_node())
+        self.state.assigned_node()
     }
 
     /// Returns this machine's assignment, once it has a node ID.
     pub(crate) fn assignment(&self) -> Option<Assignment> {
-        let (node, joins) = (self.node()?, self.initial_node().is_none());
+        let (node, joins) = (self.node()?, self.state.initial_node().is_none());
         let initial = self.state.initial.iter().filter(|_| !joins).flat_map(|initial| &initial.members);
         let initial: Vec<(u64, String)> = (1..).zip(initial.map(|(_, address)| address.clone())).collect();
         let members =
             if joins { vec![NodeId(node)] } else { initial.iter().map(|(node, _)| NodeId(*node)).collect() };
-        let alive = self.gossip.machines().into_iter().filter(|it| it.is_alive() && self.follows_moves);
-        let alive = alive.filter_map(|machine| Some((machine.node?.0, machine.address)));
+        let alive = self.gossip.machines().into_iter().filter(Machine::is_alive);
+        let alive: Vec<_> = alive.filter_map(|machine| Some((machine.node?.0, machine.address))).collect();
+        // If moves are not followed, gossip only supplies the addresses that an adopted cluster lacks.
+        let fallback = if self.is_adopted() { alive.clone() } else { Vec::new() };
+        let alive = alive.into_iter().filter(|_| self.follows_moves);
         // Later sources are more recent and take precedence. Each address belongs to a single node.
         let mut peers = BTreeMap::new();
         let own_entry = (node, self.gossip.me().address.clone());
-        for (node, address) in
-            initial.into_iter().chain(self.state.peers.clone()).chain(alive).chain([own_entry])
+        for (node, address) in fallback
+            .into_iter()
+            .chain(initial)
+            .chain(self.state.peers.clone())
+            .chain(alive)
+            .chain([own_entry])
         {
             peers.retain(|_, known| *known != address);
             peers.insert(NodeId(node), address);
         }
         Some(Assignment { node: NodeId(node), members, joins, peers: peers.into_iter().collect() })
+    }
+}
+
+/// The adoption of a cluster that discovery has not bootstrapped: a restored cluster, or a cluster that began with a member list.
+///
+/// A machine of such a cluster takes its node ID from its log. Its gossip names no cluster until the node reports the log's cluster ID,
+/// from which the machine derives the gossip ID. So the members of a cluster agree without a vote, and 2 restores of the same backup differ.
+impl Agent {
+    /// Returns true while the machine has a log, but does not know the log's cluster ID.
+    const fn is_adopting(&self) -> bool {
+        self.state.node.is_some() && self.state.initial.is_none()
+    }
+
+    /// Returns true if the machine's cluster is not the result of a bootstrap that the machine knows of.
+    fn is_adopted(&self) -> bool {
+        self.state.initial.as_ref().is_none_or(|initial| initial.members.is_empty())
+    }
+
+    fn origin(&self) -> Origin {
+        self.state.origin.0.unwrap_or_default()
+    }
+
+    fn set_origin(&mut self, origin: Origin) {
+        self.state.origin.0 = Some(origin);
+        self.gossip.update_profile(|profile| profile.origin = origin);
+    }
+
+    /// Records that the cluster begins now.
+    fn record_beginning(&mut self, now: Duration) {
+        let began_at = self.gossip.me().started_at.saturating_add(now.as_millis() as u64);
+        self.set_origin(Origin { began_at: Some(began_at), ..self.origin() });
+    }
+
+    /// Records the cluster ID that the local node reports.
+    pub(crate) fn set_cluster_id(&mut self, now: Duration, id: ClusterId) {
+        let known = self.origin().id;
+        if known == Some(id) {
+            return;
+        }
+        self.set_origin(Origin { id: Some(id), ..self.origin() });
+        // Another ID means that the log was replaced, and the state file was not.
+        if (self.is_adopting() || known.is_some())
+            && let Some(gossip_id) = self.origin().derived_gossip_id()
+        {
+            self.record_beginning(now);
+            self.adopt(gossip_id);
+        }
+    }
+
+    fn adopt(&mut self, cluster: u64) {
+        let initial = InitialMembers { cluster, members: Vec::new() };
+        self.bootstrap.adopt(initial.clone());
+        (self.state.node, self.state.initial) = (self.node(), Some(initial));
+        self.publish_assignment();
+        self.gossip.broadcast();
+    }
+
+    /// Takes the cluster's age from the other members. Also takes their gossip ID in place of a derived ID, because a member of a
+    /// bootstrapped cluster may have lost its state file.
+    fn learn_origin(&mut self, machines: &[Machine]) {
+        let own = self.origin();
+        let origin_of = |machine: &Machine| {
+            Some(machine.profile.as_ref()?.origin).filter(|origin| own.id.is_some() && origin.id == own.id)
+        };
+        let began_at = machines.iter().filter_map(|it| origin_of(it)?.began_at).min();
+        if began_at.is_some() && began_at != own.began_at {
+            self.set_origin(Origin { began_at, ..own });
+        }
+        if self.gossip.me().cluster == own.derived_gossip_id()
+            && let Some(member) = self.gossip.foreign_machines().iter().find(|it| origin_of(it).is_some())
+            && let Some(cluster) = member.cluster
+        {
+            self.adopt(cluster);
+        }
     }
 }

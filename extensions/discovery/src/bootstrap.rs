@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::machine::MachineId;
 use crate::seeds::Seeds;
+use crate::zones::spread;
 
 /// A Paxos ballot.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize)]
@@ -29,8 +30,9 @@ pub(crate) struct Vote {
 /// The initial members of a cluster. Node IDs are assigned in order, starting at 1.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct InitialMembers {
-    /// A random cluster ID.
+    /// A random ID, under which the machines of the cluster gossip.
     pub(crate) cluster: u64,
+    /// Empty for an adopted cluster.
     pub(crate) members: Vec<(MachineId, String)>,
 }
 
@@ -55,6 +57,7 @@ pub(crate) struct Candidate {
     pub(crate) started_at: u64,
     pub(crate) machine: MachineId,
     pub(crate) address: String,
+    pub(crate) zone: Option<String>,
 }
 
 /// The live machines and the seeds, according to gossip.
@@ -69,6 +72,8 @@ pub(crate) struct View {
 const RESEND_INTERVAL: Duration = Duration::from_millis(100);
 /// Timeout of the first ballot.
 const BALLOT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time for which a proposer that has a quorum waits for the promises of machines in further zones.
+const ZONE_WAIT: Duration = Duration::from_secs(1);
 /// Maximum random backoff after preemption by a higher ballot.
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
@@ -97,6 +102,8 @@ struct Proposal {
     view: View,
     began_at: Duration,
     resend_at: Duration,
+    /// Whether the proposer waits for the promises of the machines that spread the voters best.
+    awaits_zones: bool,
     promises: BTreeMap<MachineId, Option<(Ballot, InitialMembers)>>,
     value: Option<InitialMembers>,
     accepted: BTreeSet<MachineId>,
@@ -136,6 +143,11 @@ impl Bootstrap {
         self.decided.as_ref()
     }
 
+    /// Makes an existing cluster the decision.
+    pub(crate) fn adopt(&mut self, cluster: InitialMembers) {
+        (self.decided, self.proposal) = (Some(cluster), None);
+    }
+
     /// Resends messages, or starts a ballot if this machine has the longest uptime. `random` supplies the backoff and a new cluster's ID.
     pub(crate) fn tick(&mut self, now: Duration, view: &View, random: u64) -> Outbox {
         if self.is_preempted {
@@ -152,7 +164,10 @@ impl Bootstrap {
                     return Vec::new();
                 }
                 proposal.resend_at = now + RESEND_INTERVAL;
-                proposal.pending_requests()
+                proposal.awaits_zones &= now < proposal.began_at + ZONE_WAIT;
+                let mut outbox = proposal.pending_requests();
+                outbox.extend(self.on_promise(random));
+                outbox
             }
             _ if !is_oldest
                 || now < self.backoff_until
@@ -172,6 +187,7 @@ impl Bootstrap {
         self.vote.promised = ballot;
         let proposal = Proposal {
             ballot,
+            awaits_zones: view.candidates.iter().any(|candidate| candidate.zone.is_some()),
             view,
             began_at: now,
             resend_at: now + RESEND_INTERVAL,
@@ -231,13 +247,18 @@ impl Bootstrap {
         self.proposal.as_mut().filter(|proposal| proposal.ballot == ballot)
     }
 
-    /// Starts phase 2 once a quorum has promised. Proposes the value accepted with the highest ballot, or else the machines with the longest
-    /// uptime.
+    /// Starts phase 2 once a quorum has promised. Proposes the value accepted with the highest ballot, or else the best candidates
+    /// that have promised.
     fn on_promise(&mut self, random: u64) -> Outbox {
         let Some(proposal) = &mut self.proposal else { return Vec::new() };
         let includes = |machine| proposal.promises.contains_key(&machine);
         let is_due = proposal.value.is_none() && proposal.ballot >= self.vote.promised;
         if !is_due || !is_quorum(self.expected, &proposal.view.seeds, includes, proposal.promises.len()) {
+            return Vec::new();
+        }
+        if proposal.awaits_zones
+            && !proposal.view.best(self.voters, |_| true).iter().all(|it| includes(it.machine))
+        {
             return Vec::new();
         }
         let accepted = proposal.promises.values().flatten().max_by_key(|(ballot, _)| *ballot);
@@ -289,16 +310,21 @@ impl Proposal {
     }
 
     fn new_members(&self, voters: usize, random: u64) -> InitialMembers {
-        let promised = |candidate: &&Candidate| self.promises.contains_key(&candidate.machine);
-        let mut candidates: Vec<&Candidate> = self.view.candidates.iter().filter(promised).collect();
-        candidates.sort_by_key(|candidate| (candidate.started_at, candidate.machine));
-        let members = candidates.into_iter().take(voters);
+        let members = self.view.best(voters, |machine| self.promises.contains_key(&machine)).into_iter();
         let members = members.map(|candidate| (candidate.machine, candidate.address.clone())).collect();
         InitialMembers { cluster: random, members }
     }
 }
 
 impl View {
+    /// Chooses up to `voters` of the eligible candidates: from as many zones as possible, and otherwise those with the longest uptime.
+    fn best(&self, voters: usize, is_eligible: impl Fn(MachineId) -> bool) -> Vec<&Candidate> {
+        let mut candidates: Vec<&Candidate> =
+            self.candidates.iter().filter(|it| is_eligible(it.machine)).collect();
+        candidates.sort_by_key(|candidate| (candidate.started_at, candidate.machine));
+        spread(candidates, voters, |candidate| candidate.zone.as_deref())
+    }
+
     pub(crate) fn has(&self, machine: MachineId) -> bool {
         self.candidates.iter().any(|candidate| candidate.machine == machine)
     }

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use consensus_api::options;
+use consensus_api::{NodeId, options};
 use credentials::Secret;
 
 options! {
-    /// Options of [`Discovery`](crate::Discovery). `expected`, `voters_max`, `replace_after` and `secret` must be equal on all machines.
+    /// Options of [`Discovery`](crate::Discovery). `expected`, `voters`, `voters_max`, `replace_after` and `secret` must be equal on all machines.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -15,10 +15,25 @@ options! {
     /// ```
     #[derive(Clone, Debug)]
     pub struct DiscoveryConfig {
-        /// Number of machines that must be running at the same time to bootstrap a cluster. Also the target number of voters, up to `voters_max`.
+        /// Number of machines that must be running at the same time to bootstrap a cluster. Unless `voters` is set, also the number of
+        /// voters up to which the leader promotes learners.
         expected: usize = [3] in [1 ..= 1000],
-        /// Maximum number of voters. Further machines replicate the data as standby learners.
+        /// Maximum number of voters that follows from `expected`. Further machines replicate the data as standby learners.
         voters_max: usize = [7] in [1 ..= 15],
+        /// The exact number of voters. The leader promotes learners up to the highest number of any running member. It demotes surplus voters
+        /// only once all running members set this option.
+        voters: Option<usize> = [None] in [1 ..= 15],
+        /// Whether the machine takes part in the bootstrap of a new, empty cluster. If `false`, it only joins an existing cluster, and the
+        /// machines that see it do not bootstrap either. Set it to `false` for a restore, so that the start order does not matter.
+        bootstrap: bool = [true] in [any],
+        /// The machine's zone. Voters are spread over the zones. The default is the node's label `zone`, which is known only after the bootstrap.
+        zone: Option<String> = [None] in [any],
+        /// Whether [`prepare_stop`](crate::Discovery::prepare_stop) also removes the machine from the membership, once it has no vote. Set it
+        /// if stopped machines usually do not return, as under an autoscaler.
+        leave_on_stop: bool = [false] in [any],
+        /// The node ID of a log that the machine already has, such as a restored log. Not needed for a `FileLog` in discovery's directory,
+        /// which discovery recognizes.
+        existing_node: Option<NodeId> = [None] in [any],
         /// Time after which a dead member is removed and a standby is promoted in its place. If not set, dead members stay. Choose a value above
         /// the restart time of a machine.
         #[doc(alias("autopilot", "dead server cleanup"))]

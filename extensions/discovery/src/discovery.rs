@@ -4,28 +4,31 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use consensus_api::{Address, Error, StateMachine};
+use consensus_api::health::Condition;
+use consensus_api::{Address, Error, NodeId, StateMachine};
 use node::Node;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use tokio::net::UdpSocket;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::addresses;
 use crate::agent::{Agent, Location};
 use crate::assignment::Assignment;
 use crate::autopilot::Policy;
-use crate::autopilot::task::Task;
+use crate::autopilot::task::{Task, reaches_quorum, report_conditions};
 use crate::config::DiscoveryConfig;
 use crate::datagram::Cipher;
 use crate::driver::{AssignmentState, Command, Driver};
 use crate::error::DiscoveryError;
 use crate::gauges;
 use crate::machine::{Machine, MachineId};
+use crate::profile::{Departure, Profile};
 use crate::seeds::Seeds;
 use crate::state_file::{State, StateFile};
+use crate::stopping::awaits_handover;
 
 /// A handle to the background tasks that discover the other machines and assign this machine's node. The tasks run until the last clone is
 /// dropped.
@@ -38,13 +41,24 @@ struct Shared {
     assigned: watch::Receiver<AssignmentState>,
     machines: watch::Receiver<Vec<Machine>>,
     commands: mpsc::Sender<Command>,
+    conditions: watch::Receiver<Vec<Condition>>,
+    waiting_for: watch::Receiver<Option<String>>,
     policy: Policy,
+    departure: Departure,
     /// The background tasks, which are aborted on drop.
     _tasks: JoinSet<()>,
 }
 
 /// Time for which a restarted machine waits for gossip about the other members' addresses.
 const GOSSIP_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum time for which a stopping machine waits for the leader.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval at which a stopping machine repeats its announcement.
+const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(50);
+/// Minimum number of announcements before a stop, because datagrams get lost.
+const ANNOUNCEMENTS_MIN: usize = 3;
+/// Maximum length of a zone in bytes, as for all labels of a node.
+const ZONE_BYTES_MAX: usize = 1024;
 /// Capacity of the channels for commands and join requests. Machines retry rejected requests.
 const REQUESTS_MAX: usize = 64;
 
@@ -54,7 +68,8 @@ impl DiscoveryConfig {
     /// * `seeds` are the addresses of some machines of the cluster, and must be the same list on each machine. 3 seeds are recommended,
     ///   because bootstrapping requires machines at a majority of the seeds.
     /// * `listen` is the UDP address of this machine. The node must listen for TCP connections on the same address and port.
-    /// * `directory` holds the state file `discovery`. Use the directory of the node's log, so that both are lost together.
+    /// * `directory` holds the state file `discovery`. Use the directory of the node's log, so that both are lost together. If the
+    ///   directory holds a log that discovery has not assigned, such as a restored log, the machine keeps that log's node ID.
     ///
     /// # Errors
     /// [`DiscoveryError`] names an invalid option or address, or a file or port that cannot be used.
@@ -66,6 +81,9 @@ impl DiscoveryConfig {
         directory: impl AsRef<Path>,
     ) -> Result<Discovery, DiscoveryError> {
         self.check()?;
+        if self.zone.as_ref().is_some_and(|zone| zone.len() > ZONE_BYTES_MAX) {
+            return Err(DiscoveryError(format!("the zone is too long; use at most {ZONE_BYTES_MAX} bytes")));
+        }
         let seeds = addresses::seeds(seeds)?;
         let listen: Address = listen.to_string().parse()?;
         let bind_error = |error| {
@@ -82,10 +100,11 @@ impl DiscoveryConfig {
                 "discovery at {address} has no secret: any host that reaches it can join the cluster; set one, the same on each machine"
             );
         }
-        let (file, state) = open(directory.as_ref().to_owned(), self.owner_only).await?;
+        let (file, state) = open(cluster.to_owned(), directory.as_ref().to_owned(), &self).await?;
         let started_at = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64);
+        let profile = self.profile();
         let policy = Policy {
-            voters: self.expected.min(self.voters_max),
+            voters: profile.voters,
             replace_after: self.replace_after,
             follows_moves: self.follow_moves,
         };
@@ -93,12 +112,13 @@ impl DiscoveryConfig {
             state,
             Location { endpoint, address, started_at },
             Seeds::new(seeds.len()),
-            self.expected,
+            profile,
             policy,
             StdRng::seed_from_u64(random_u64()?),
         );
-        let driver = Driver::new(agent, socket, Cipher::new(cluster, self.secret.as_ref()), file);
+        let driver = Driver::new(agent, socket, Cipher::new(cluster, self.secret.as_ref()), file, &seeds);
         let (assigned, machines) = (driver.assigned.subscribe(), driver.machines.subscribe());
+        let (conditions, waiting_for) = (driver.conditions.subscribe(), driver.waiting_for.subscribe());
         let ((commands, command_receiver), mut tasks) = (mpsc::channel(REQUESTS_MAX), JoinSet::new());
         let failed = driver.assigned.clone();
         tasks.spawn(driver.run(command_receiver, cluster.to_owned()));
@@ -107,7 +127,27 @@ impl DiscoveryConfig {
         }
         let (cluster, mut supervisor) = (cluster.to_owned(), JoinSet::new());
         supervisor.spawn(supervise(tasks, failed));
-        Ok(Discovery(Arc::new(Shared { cluster, assigned, machines, commands, policy, _tasks: supervisor })))
+        let departure = if self.leave_on_stop { Departure::Leaving } else { Departure::Stopping };
+        Ok(Discovery(Arc::new(Shared {
+            cluster,
+            assigned,
+            machines,
+            commands,
+            conditions,
+            waiting_for,
+            policy,
+            departure,
+            _tasks: supervisor,
+        })))
+    }
+
+    fn profile(&self) -> Profile {
+        Profile {
+            demotes: self.voters.is_some(),
+            bootstraps: self.bootstrap,
+            zone: self.zone.clone(),
+            ..Profile::new(self.expected, self.voters.unwrap_or(self.expected.min(self.voters_max)))
+        }
     }
 }
 
@@ -143,6 +183,12 @@ impl Discovery {
             .ok_or_else(|| DiscoveryError("discovery has ended with its runtime".into()))
     }
 
+    /// Returns what this machine waits for, with the remedy, or `None` if it does not wait. Show the text on a status page until
+    /// [`assignment`](Self::assignment) returns. The log repeats it every 10 s.
+    pub fn waiting_for(&self) -> Option<String> {
+        self.0.waiting_for.borrow().clone()
+    }
+
     /// Returns the machines known through gossip, including this machine. The information may be stale.
     pub fn machines(&self) -> Vec<Machine> {
         self.0.machines.borrow().clone()
@@ -156,15 +202,54 @@ impl Discovery {
 
     /// Starts the autopilot for `node`. Call this on every machine, after the node has started.
     ///
-    /// Every node dials members at their new addresses. The leader also adds machines that request to join, promotes learners if voters are
-    /// missing, and replaces dead members if [`DiscoveryConfig::replace_after`] is set. Each step is logged with its reason. A panic in
-    /// discovery stops the node.
+    /// Every node dials members at their new addresses, and adds the faults that gossip shows to its health checks. The leader also adds
+    /// machines that request to join, chooses the voters, and replaces dead members if [`DiscoveryConfig::replace_after`] is set. Each step
+    /// is logged with its reason. A panic in discovery stops the node.
     pub async fn follow<S: StateMachine, D>(&self, node: &Node<S, D>) {
         let (requests, request_receiver) = mpsc::channel(REQUESTS_MAX);
         let Shared { assigned, machines, commands, policy, .. } = &*self.0;
         let task = Task::new(node.of_any_engine(), machines.clone(), commands.clone(), *policy);
-        tokio::spawn(task.run(request_receiver, assigned.clone()));
+        let (check, assigned) = (report_conditions(node, self.0.conditions.clone()), assigned.clone());
+        tokio::spawn(async move {
+            let _check = check;
+            task.run(request_receiver, assigned).await;
+        });
         let _ = commands.send(Command::Follow(requests)).await;
+        if let Some(zone) = node.health_report().await.ok().and_then(|report| report.zone) {
+            let _ = commands.send(Command::Zone(zone)).await;
+        }
+    }
+
+    /// Prepares the exit of this process. Call it on a termination signal, and then shut `node` down. Returns within 10 s.
+    ///
+    /// If the node is a voter and a standby runs, waits until the leader has moved the vote to a standby. Otherwise the node stays a voter, and
+    /// the leader moves the vote as soon as a standby has caught up, unless the machine has restarted by then. The number of voters never
+    /// changes, so the call suits a restart as well as a replacement. With [`DiscoveryConfig::leave_on_stop`], a node without a vote is
+    /// also removed.
+    pub async fn prepare_stop<S: StateMachine, D>(&self, node: &Node<S, D>) {
+        let Shared { commands, machines, departure, .. } = &*self.0;
+        let prepare = async {
+            let mut announcements = 0;
+            while announcements < ANNOUNCEMENTS_MIN || awaits_handover(&node.status(), &machines.borrow()) {
+                let _ = commands.send(Command::Depart(*departure)).await;
+                announcements += 1;
+                sleep(ANNOUNCE_INTERVAL).await;
+            }
+            let status = node.status();
+            let is_learner =
+                status.membership.learners().contains(&status.node) && !status.membership.is_joint();
+            if *departure == Departure::Leaving && is_learner && reaches_quorum(&status) {
+                // After a failure, the leader removes the node once the process has exited.
+                let _ = self.leave(node).await;
+            }
+        };
+        if timeout(STOP_TIMEOUT, prepare).await.is_err() && node.status().membership.is_voter(node.id()) {
+            node.warn(format!(
+                "this node stops as a voter, because no standby has taken its vote within {} s; stop no other voter until the cluster \
+                 tolerates a failure again",
+                STOP_TIMEOUT.as_secs()
+            ));
+        }
     }
 
     /// Removes this machine's node from the membership, and notifies the other machines, so that they do not suspect it after it exits. A
@@ -193,14 +278,39 @@ async fn supervise(mut tasks: JoinSet<()>, assigned: watch::Sender<AssignmentSta
     }
 }
 
+/// Returns the node ID of the log in `directory`, if there is a log.
+fn node_of_log(cluster: &str, directory: &Path) -> Result<Option<NodeId>, DiscoveryError> {
+    match storage_file::log_owner(directory) {
+        Ok(Some((owner, _))) if owner != cluster => Err(DiscoveryError(format!(
+            "{} holds a log of cluster {owner:?}, not of {cluster:?}; start with that cluster's name, or with an empty directory",
+            directory.display()
+        ))),
+        Ok(owner) => Ok(owner.map(|(_, node)| node)),
+        Err(error) => Err(DiscoveryError(error.to_string())),
+    }
+}
+
 /// Loads or creates this machine's state, and saves it with an incremented start counter.
-async fn open(directory: PathBuf, owner_only: bool) -> Result<(StateFile, State), DiscoveryError> {
+async fn open(
+    cluster: String,
+    directory: PathBuf,
+    config: &DiscoveryConfig,
+) -> Result<(StateFile, State), DiscoveryError> {
+    let (owner_only, existing_node) = (config.owner_only, config.existing_node);
     let opened = spawn_blocking(move || {
         let (file, state) = StateFile::open(&directory, owner_only)?;
         let mut state = match state {
             Some(state) => state,
             None => State { machine: MachineId(random_u64()?), ..State::default() },
         };
+        let logged_node = match node_of_log(&cluster, &directory) {
+            // The node reports the fault of its log, and may be able to repair it.
+            Err(_) if state.assigned_node().is_some() => None,
+            node => node?,
+        };
+        if let Some(NodeId(node)) = logged_node.or(existing_node) {
+            state = state.with_log_of(node);
+        }
         state.start = state.start.saturating_add(1);
         file.save(&state).map_err(|error| DiscoveryError::of_file(file.path(), &error))?;
         Ok((file, state))

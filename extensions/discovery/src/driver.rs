@@ -4,6 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use consensus_api::ClusterId;
+use consensus_api::health::{Condition, ProblemKind};
 use tokio::net::UdpSocket;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::spawn_blocking;
@@ -13,8 +15,10 @@ use crate::agent::Agent;
 use crate::assignment::Assignment;
 use crate::autopilot::Presence;
 use crate::datagram::{BYTES_MAX, Cipher, JoinOutcome, JoinRequest};
+use crate::diagnosis::{self, Debounce, SeedName};
 use crate::error::DiscoveryError;
 use crate::machine::{Machine, MachineId};
+use crate::profile::Departure;
 use crate::state_file::{State, StateFile};
 
 /// A message from another task to the driver.
@@ -22,12 +26,18 @@ use crate::state_file::{State, StateFile};
 pub(crate) enum Command {
     /// Reports the resolved addresses of a seed.
     Seed { seed: usize, addresses: Vec<SocketAddr> },
+    /// Reports that a seed has only addresses of another IP version.
+    OtherIpVersion { seed: usize },
+    /// Reports the local node's label `zone`.
+    Zone(String),
+    /// Announces that the process is about to exit.
+    Depart(Departure),
     /// Registers the channel on which the local node's autopilot receives join requests.
     Follow(mpsc::Sender<(SocketAddr, JoinRequest)>),
     /// Sends the autopilot's response to a join request.
     Respond { to: SocketAddr, machine: MachineId, outcome: JoinOutcome },
-    /// Reports the node's membership state, and whether the node is connected to a quorum of voters.
-    Presence { presence: Presence, reaches_quorum: bool },
+    /// Reports the node's membership state, whether the node is connected to a quorum of voters, and its cluster ID.
+    Presence { presence: Presence, reaches_quorum: bool, cluster_id: Option<ClusterId> },
     /// Reports that the node has removed itself. The driver replies after notifying the other machines.
     Leave(oneshot::Sender<()>),
     /// Requests this machine's assignment, with the currently known addresses.
@@ -39,6 +49,8 @@ pub(crate) type AssignmentState = Result<bool, DiscoveryError>;
 
 /// Interval at which warnings are repeated and a failed save is retried.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// Time after the start at which the first warnings are logged.
+const FIRST_WARNING: Duration = Duration::from_secs(5);
 /// Minimum interval between updates of the published machine list.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -49,21 +61,33 @@ pub(crate) struct Driver {
     cipher: Cipher,
     file: Arc<StateFile>,
     saved: State,
-    /// The time of the last failed save.
-    save_failed_at: Option<Instant>,
+    /// The time and the error of the last save, if it failed.
+    save_failure: Option<(Instant, DiscoveryError)>,
+    seeds: Vec<SeedName>,
+    debounce: Debounce,
+    /// The lasting faults, for the node's health checks.
+    pub(crate) conditions: watch::Sender<Vec<Condition>>,
+    pub(crate) waiting_for: watch::Sender<Option<String>>,
     pub(crate) assigned: watch::Sender<AssignmentState>,
     pub(crate) machines: watch::Sender<Vec<Machine>>,
     /// The channel for join requests to the local node's autopilot.
     join_requests: Option<mpsc::Sender<(SocketAddr, JoinRequest)>>,
     has_left: bool,
-    /// The source of the last datagram that could not be decrypted.
-    rejected_sender: Option<SocketAddr>,
+    /// The source and the time of the last datagram that could not be decrypted.
+    rejected: Option<(SocketAddr, Instant)>,
     began: Instant,
 }
 
 impl Driver {
     /// Creates a driver. The agent's state must already be saved in `file`.
-    pub(crate) fn new(agent: Agent, socket: UdpSocket, cipher: Cipher, file: StateFile) -> Self {
+    pub(crate) fn new(
+        agent: Agent,
+        socket: UdpSocket,
+        cipher: Cipher,
+        file: StateFile,
+        seeds: &[String],
+    ) -> Self {
+        let seed = |name: &String| SeedName { name: name.clone(), has_other_ip_version: false };
         Self {
             saved: agent.state().clone(),
             assigned: watch::Sender::new(Ok(agent.is_assigned())),
@@ -72,17 +96,21 @@ impl Driver {
             socket,
             cipher,
             file: Arc::new(file),
-            save_failed_at: None,
+            save_failure: None,
+            seeds: seeds.iter().map(seed).collect(),
+            debounce: Debounce::default(),
+            conditions: watch::Sender::default(),
+            waiting_for: watch::Sender::default(),
             join_requests: None,
             has_left: false,
-            rejected_sender: None,
+            rejected: None,
             began: Instant::now(),
         }
     }
 
     pub(crate) async fn run(mut self, mut commands: mpsc::Receiver<Command>, cluster: String) {
         let mut buffer = vec![0; BYTES_MAX];
-        let (mut logged, mut published) = (self.began, self.began);
+        let (mut warn_at, mut published) = (self.began + FIRST_WARNING, self.began);
         let mut published_version = self.agent.gossip().me().version;
         loop {
             if let Err(error) = self.save().await {
@@ -98,8 +126,8 @@ impl Driver {
                 #[cfg(feature = "metrics")]
                 crate::gauges::record(&cluster, &self.machines.borrow());
             }
-            if logged.elapsed() >= RETRY_INTERVAL {
-                logged = Instant::now();
+            if Instant::now() >= warn_at {
+                warn_at = Instant::now() + RETRY_INTERVAL;
                 self.log_warnings(&cluster);
             }
             tokio::select! {
@@ -117,8 +145,24 @@ impl Driver {
         }
     }
 
-    fn publish(&self) {
+    fn publish(&mut self) {
         self.machines.send_replace(self.agent.gossip().machines());
+        self.waiting_for.send_replace(diagnosis::waiting_for(
+            &self.agent,
+            &self.seeds,
+            self.rejected_sender(),
+        ));
+        let mut conditions = diagnosis::conditions(&self.agent, &self.seeds);
+        conditions.extend(self.save_failure.as_ref().map(|(_, error)| {
+            let cause = format!("the addresses of the members are not saved: {error}");
+            Condition::warning(ProblemKind::Discovery, cause, "").subject("state file")
+        }));
+        self.conditions.send_replace(self.debounce.lasting(self.began.elapsed(), conditions));
+    }
+
+    /// Returns the source of a recent datagram that could not be decrypted.
+    fn rejected_sender(&self) -> Option<SocketAddr> {
+        self.rejected.filter(|(_, at)| at.elapsed() < RETRY_INTERVAL).map(|(from, _)| from)
     }
 
     fn receive(&mut self, from: SocketAddr, ciphertext: &[u8]) {
@@ -130,17 +174,27 @@ impl Driver {
         };
         match self.cipher.decrypt(ciphertext) {
             Some(datagram) => self.agent.receive(self.began.elapsed(), from, datagram),
-            None => self.rejected_sender = Some(from),
+            None => self.rejected = Some((from, Instant::now())),
         }
     }
 
     async fn execute(&mut self, command: Command) {
         match command {
             Command::Seed { seed, addresses } => self.agent.resolve_seed(seed, addresses),
+            Command::OtherIpVersion { seed } => {
+                if let Some(seed) = self.seeds.get_mut(seed) {
+                    seed.has_other_ip_version = true;
+                }
+            }
+            Command::Zone(zone) => self.agent.set_default_zone(zone),
+            Command::Depart(departure) => self.agent.announce_departure(departure),
             Command::Follow(join_requests) => self.join_requests = Some(join_requests),
             Command::Respond { to, machine, outcome } => self.agent.respond(to, machine, outcome),
             Command::Presence { .. } if self.has_left => {}
-            Command::Presence { presence, reaches_quorum } => {
+            Command::Presence { presence, reaches_quorum, cluster_id } => {
+                if let Some(id) = cluster_id {
+                    self.agent.set_cluster_id(self.began.elapsed(), id);
+                }
                 self.agent.set_presence(presence);
                 if reaches_quorum {
                     self.agent.supersede_clone();
@@ -157,11 +211,11 @@ impl Driver {
         }
     }
 
-    fn log_warnings(&mut self, cluster: &str) {
-        if let Some(reason) = self.agent.wait_reason() {
+    fn log_warnings(&self, cluster: &str) {
+        if let Some(reason) = &*self.waiting_for.borrow() {
             tracing::warn!("this machine is waiting to join cluster {cluster}: {reason}");
         }
-        if let Some(from) = self.rejected_sender.take() {
+        if let Some(from) = self.rejected_sender() {
             tracing::warn!(
                 "gossip from {from} is refused: give that machine the cluster name {cluster} and the same secret, or other seeds"
             );
@@ -171,16 +225,18 @@ impl Driver {
     /// Saves the state if it has changed. Votes and the assignment must be durable before they are used. Later changes affect only addresses,
     /// so an assigned machine continues if saving fails, for example on a full disk.
     async fn save(&mut self) -> Result<(), DiscoveryError> {
-        if *self.agent.state() == self.saved
-            || self.save_failed_at.is_some_and(|at| at.elapsed() < RETRY_INTERVAL)
-        {
+        if *self.agent.state() == self.saved {
+            self.save_failure = None;
+            return Ok(());
+        }
+        if self.save_failure.as_ref().is_some_and(|(at, _)| at.elapsed() < RETRY_INTERVAL) {
             return Ok(());
         }
         let (file, state) = (self.file.clone(), self.agent.state().clone());
         let saved = spawn_blocking(move || file.save(&state)).await;
         match saved.map_err(std::io::Error::other).and_then(|saved| saved) {
             Ok(()) => {
-                (self.saved, self.save_failed_at) = (self.agent.state().clone(), None);
+                (self.saved, self.save_failure) = (self.agent.state().clone(), None);
                 self.assigned.send_modify(|assigned| *assigned = Ok(self.agent.is_assigned()));
             }
             Err(error) => {
@@ -188,9 +244,7 @@ impl Driver {
                 if *self.assigned.borrow() != Ok(true) {
                     return Err(error);
                 }
-                if self.save_failed_at.replace(Instant::now()).is_none() {
-                    tracing::warn!("the addresses of the members are not saved: {error}");
-                }
+                self.save_failure = Some((Instant::now(), error));
             }
         }
         Ok(())

@@ -7,6 +7,7 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use foca::{AccumulatingRuntime, Foca, PostcardCodec, State, Timer};
@@ -14,7 +15,9 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde::{Deserialize, Serialize};
 
+use crate::appended::Appended;
 use crate::machine::{Machine, MachineId};
+use crate::profile::{Profile, ProfileMessage, VersionedProfile};
 use crate::records::{MACHINES_MAX, Record, Records};
 use crate::swim::{Peer, SUSPICION_TIMEOUT, Swim, config};
 use crate::version_vector::VersionVector;
@@ -26,7 +29,8 @@ pub(crate) enum GossipMessage {
     /// A SWIM message in foca's encoding.
     Swim(Vec<u8>),
     /// A digest of the versions of the records that the sender disseminates. A receiver with a different digest responds with `Versions`.
-    Digest(u32),
+    /// The message also carries profiles, because version 0.1.1 would log a warning about any new kind of message.
+    Digest(u32, Appended<ProfileMessage>),
     /// The sender's version vector. The receiver sends the records that the sender lacks. Unless `is_response` is set, a receiver that lacks
     /// records also responds with its own vector.
     Versions {
@@ -47,6 +51,8 @@ const RECORDS_MAX: usize = 8;
 const EXCHANGED_MAX: usize = 8 * RECORDS_MAX;
 /// Maximum number of SWIM announcements per exchange, to machines that are known only by their records.
 const ANNOUNCED_MAX: usize = 3;
+/// Maximum number of profile requests per exchange.
+const PROFILE_REQUESTS_MAX: usize = 3;
 /// Time for which the record of a machine that has left is still disseminated after the machine falls silent.
 const LEFT_SPREAD_MAX: Duration = Duration::from_secs(60);
 /// Extra time for which the record of a dead machine with a reused address is kept, after all machines have stopped disseminating it.
@@ -64,7 +70,10 @@ pub(crate) struct Gossip {
     timers: BTreeMap<(Duration, u64), Timer<Peer>>,
     timers_set: u64,
     me: Record,
+    profile: Arc<Profile>,
     records: Records,
+    /// The profiles of the other machines that have a record.
+    profiles: BTreeMap<MachineId, VersionedProfile>,
     /// For each machine that SWIM does not report as alive, the time since which it has been silent.
     silent: BTreeMap<MachineId, Duration>,
     /// The ID of the cluster that this machine belongs to or is about to join.
@@ -73,8 +82,6 @@ pub(crate) struct Gossip {
     clone_start: Option<u64>,
     /// No clone is superseded before this time.
     supersede_at: Duration,
-    /// True once an error about a second cluster with the same name was logged.
-    has_logged_other_cluster: bool,
     exchange_at: Duration,
     rng: StdRng,
     now: Duration,
@@ -87,7 +94,7 @@ const fn dissemination_time(record: &Record) -> Duration {
 }
 
 impl Gossip {
-    pub(crate) fn new(me: Record, seed: u64) -> Self {
+    pub(crate) fn new(me: Record, profile: Profile, seed: u64) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let swim = Foca::new(Peer::of(&me), config(), StdRng::seed_from_u64(rng.random()), PostcardCodec);
         let mut records = Records::default();
@@ -97,12 +104,13 @@ impl Gossip {
             timers: BTreeMap::new(),
             timers_set: 0,
             me,
+            profile: Arc::new(profile),
             records,
+            profiles: BTreeMap::new(),
             silent: BTreeMap::new(),
             cluster: None,
             clone_start: None,
             supersede_at: Duration::ZERO,
-            has_logged_other_cluster: false,
             exchange_at: Duration::ZERO,
             rng,
             now: Duration::ZERO,
@@ -128,6 +136,71 @@ impl Gossip {
             self.me.version.change = self.me.version.change.saturating_add(1);
             self.records.merge(self.me.clone());
         }
+    }
+
+    /// Returns this machine's profile.
+    pub(crate) fn profile(&self) -> &Profile {
+        &self.profile
+    }
+
+    /// Applies `change` to this machine's profile. A new version of the record makes the other machines request a changed profile.
+    pub(crate) fn update_profile(&mut self, change: impl FnOnce(&mut Profile)) {
+        let before = self.profile.clone();
+        change(Arc::make_mut(&mut self.profile));
+        if self.profile != before {
+            self.me.version.change = self.me.version.change.saturating_add(1);
+            self.records.merge(self.me.clone());
+        }
+    }
+
+    /// Sends this machine's profile to all machines immediately, because the process may exit before they request it.
+    pub(crate) fn broadcast_profile(&mut self) {
+        let message = self.profile_message(false);
+        self.outbox.extend(self.swim.iter_members().map(|member| (member.id().endpoint, message.clone())));
+    }
+
+    fn profile_message(&self, is_request: bool) -> GossipMessage {
+        let (machine, version, profile) = (self.me.machine, self.me.version, Profile::clone(&self.profile));
+        GossipMessage::Digest(
+            self.digest(),
+            Appended(Some(ProfileMessage { machine, version, is_request, profile })),
+        )
+    }
+
+    /// Requests some of the profiles that are older than their machines' records.
+    fn request_profiles(&mut self) {
+        let is_outdated = |record: &&Record| {
+            record.machine != self.me.machine
+                && !self.silent.contains_key(&record.machine)
+                && self.profiles.get(&record.machine).is_none_or(|(version, _)| *version < record.version)
+        };
+        let mut outdated: Vec<SocketAddr> =
+            self.records.iter().filter(is_outdated).map(|it| it.endpoint).collect();
+        for _ in 0..PROFILE_REQUESTS_MAX.min(outdated.len()) {
+            let to = outdated.swap_remove(self.rng.random_range(0..outdated.len()));
+            self.outbox.push((to, self.profile_message(true)));
+        }
+    }
+
+    fn receive_profile(&mut self, from: SocketAddr, message: ProfileMessage) {
+        let ProfileMessage { machine, version, is_request, profile } = message;
+        if self.records.get(machine).is_some()
+            && self.profiles.get(&machine).is_none_or(|(known, _)| *known < version)
+        {
+            self.profiles.insert(machine, (version, Arc::new(profile)));
+        }
+        if is_request {
+            self.outbox.push((from, self.profile_message(false)));
+        }
+    }
+
+    /// Returns the profile of the process that has published `record`.
+    fn profile_of(&self, record: &Record) -> Option<Arc<Profile>> {
+        if record.machine == self.me.machine {
+            return Some(self.profile.clone());
+        }
+        let (version, profile) = self.profiles.get(&record.machine)?;
+        (version.start == record.version.start).then(|| profile.clone())
     }
 
     /// Sets the cluster ID. Machines of other clusters are ignored afterwards.
@@ -173,11 +246,12 @@ impl Gossip {
         if now >= self.exchange_at {
             self.exchange_at = now + EXCHANGE_INTERVAL;
             self.handle_silent_machines();
+            self.request_profiles();
             let others: Vec<SocketAddr> =
                 self.swim.iter_members().map(|member| member.id().endpoint).collect();
             if !others.is_empty() {
                 let partner = others[self.rng.random_range(0..others.len())];
-                self.outbox.push((partner, GossipMessage::Digest(self.digest())));
+                self.outbox.push((partner, GossipMessage::Digest(self.digest(), Appended(None))));
             }
         }
     }
@@ -198,6 +272,7 @@ impl Gossip {
         for machine in self.silent.keys().copied().filter(is_gone).collect::<Vec<_>>() {
             self.silent.remove(&machine);
             self.records.remove(machine);
+            self.profiles.remove(&machine);
         }
         let unannounced = self.silent.iter().filter(|(_, since)| now < **since + SUSPICION_TIMEOUT);
         let unannounced = unannounced.filter_map(|(machine, _)| self.records.get(*machine)).map(Peer::of);
@@ -240,7 +315,8 @@ impl Gossip {
                     self.with_swim(|swim, runtime| swim.change_identity(renewed, runtime));
                 }
             }
-            GossipMessage::Digest(digest) => {
+            GossipMessage::Digest(_, Appended(Some(message))) => self.receive_profile(from, message),
+            GossipMessage::Digest(digest, Appended(None)) => {
                 if digest != self.digest() {
                     self.outbox.push((from, self.versions(false)));
                 }
@@ -280,12 +356,6 @@ impl Gossip {
                     );
                 }
             } else {
-                if self.is_foreign(&record) && !std::mem::replace(&mut self.has_logged_other_cluster, true) {
-                    tracing::error!(
-                        "the machine at {} belongs to a second cluster of this name: stop the machines of the newer cluster, and remove their data",
-                        record.address
-                    );
-                }
                 let machine = record.machine;
                 let is_new_machine = self.records.get(machine).is_none() && !self.is_alive(machine);
                 if self.records.merge(record) && is_new_machine {
@@ -376,7 +446,32 @@ impl Gossip {
 
     /// Returns all known machines, including this machine and excluding machines of other clusters.
     pub(crate) fn machines(&self) -> Vec<Machine> {
-        let machine = |record: &Record| Machine {
+        let own = self.records.iter().filter(|record| !self.is_foreign(record) && !self.is_displaced(record));
+        own.map(|record| self.machine(record)).collect()
+    }
+
+    /// Returns the machines of other clusters with the same name.
+    pub(crate) fn foreign_machines(&self) -> Vec<Machine> {
+        self.records
+            .iter()
+            .filter(|record| self.is_foreign(record))
+            .map(|record| self.machine(record))
+            .collect()
+    }
+
+    /// Returns true if `record` may belong to another cluster, and a live machine that matches this machine better has the same node ID. A
+    /// restored machine names no cluster until all its initial members have met.
+    fn is_displaced(&self, record: &Record) -> bool {
+        let is_rival = |it: &Record| {
+            it.node == record.node && it.cluster == self.me.cluster && !self.silent.contains_key(&it.machine)
+        };
+        self.me.node.and(record.node).is_some()
+            && record.cluster != self.me.cluster
+            && self.records.iter().any(is_rival)
+    }
+
+    fn machine(&self, record: &Record) -> Machine {
+        Machine {
             id: record.machine,
             address: record.address.clone(),
             node: record.node.map(Into::into),
@@ -385,7 +480,7 @@ impl Gossip {
             endpoint: record.endpoint,
             started_at: record.started_at,
             cluster: record.cluster,
-        };
-        self.records.iter().filter(|record| !self.is_foreign(record)).map(machine).collect()
+            profile: self.profile_of(record),
+        }
     }
 }

@@ -22,36 +22,48 @@
 //!         .transport(transport);
 //!     let node = if assignment.joins { builder.join() } else { builder }.start()?;
 //!     discovery.follow(&node).await;
-//!     Ok(node.run_until(std::future::pending::<()>()).await?)
+//!     let stop = async {
+//!         let _ = tokio::signal::ctrl_c().await;
+//!         discovery.prepare_stop(&node).await; // gives this node's vote to a standby, if there is one
+//!     };
+//!     Ok(node.run_until(stop).await?)
 //! }
 //! ```
 //!
 //! * **A cluster is bootstrapped once**, when the expected number of machines is running. The machines choose the initial members by Paxos,
 //!   so a network partition never creates 2 clusters.
 //! * **Later machines join** as learners. The leader promotes learners if voters are missing. The other learners are standbys.
-//! * **Gossip is a hint.** Gossip reports addresses and suspected machines, but only the log decides the membership. Wrong gossip can cause
-//!   delays, but no data loss.
+//! * **An existing log is adopted.** A machine whose directory holds a restored log, or the log of a cluster with a member list, keeps its node
+//!   ID, and the other machines join it.
+//! * **Voters are spread over zones**, and a voter that stops gives its vote to a standby.
+//! * **Gossip is a hint.** Gossip reports addresses and suspected machines, but only the log decides the membership. However, a member that
+//!   is followed to an older image of its disk can lose acknowledged writes: see [`DiscoveryConfig::follow_moves`].
 //!
-//! `docs/discovery.md` has examples for 3 machines and for Kubernetes.
+//! `docs/discovery.md` has the procedures, and examples for 3 machines and for Kubernetes.
 
 mod addresses;
 mod agent;
+mod appended;
 mod assignment;
 mod autopilot;
 mod bootstrap;
 mod config;
 mod datagram;
+mod diagnosis;
 mod discovery;
 mod driver;
 mod error;
 mod gauges;
 mod gossip;
 mod machine;
+mod profile;
 mod records;
 mod seeds;
 mod state_file;
+mod stopping;
 mod swim;
 mod version_vector;
+mod zones;
 
 pub use assignment::Assignment;
 pub use config::DiscoveryConfig;

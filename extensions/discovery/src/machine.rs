@@ -2,10 +2,13 @@
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::NodeId;
 use serde::{Deserialize, Serialize};
+
+use crate::profile::Profile;
 
 /// A random ID that a machine generates at its first start and stores with its data. A wiped machine gets a new ID.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
@@ -44,11 +47,18 @@ pub struct Machine {
     pub(crate) started_at: u64,
     /// The ID of the machine's cluster.
     pub(crate) cluster: Option<u64>,
+    /// The profile of the machine's current process, once received.
+    pub(crate) profile: Option<Arc<Profile>>,
 }
 
 impl Machine {
     /// Returns true if the machine is not suspected and has not left.
     pub const fn is_alive(&self) -> bool {
         self.suspected_for.is_none() && !self.has_left
+    }
+
+    /// Returns the machine's zone, if the machine has reported a zone.
+    pub fn zone(&self) -> Option<&str> {
+        self.profile.as_ref()?.zone.as_deref()
     }
 }

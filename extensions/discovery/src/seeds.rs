@@ -39,6 +39,20 @@ impl Seeds {
             .collect()
     }
 
+    /// Returns true if a machine is known at any seed.
+    pub(crate) fn has_any_machine(&self) -> bool {
+        self.0.iter().flatten().any(|(_, machine)| machine.is_some())
+    }
+
+    /// Returns the index of each seed that lacks a machine, with its addresses that have no known machine. An unresolved seed has no addresses.
+    pub(crate) fn silent(&self) -> impl Iterator<Item = (usize, Vec<SocketAddr>)> {
+        self.0.iter().enumerate().filter_map(|(seed, found)| {
+            let silent: Vec<SocketAddr> =
+                found.iter().filter(|(_, it)| it.is_none()).map(|(at, _)| *at).collect();
+            (found.is_empty() || !silent.is_empty()).then_some((seed, silent))
+        })
+    }
+
     /// Returns the number of seeds that the set `includes` covers, and the total number of seeds. A set covers a seed if it contains the machines at
     /// a majority of the seed's addresses. Any 2 sets that each cover a majority of the seeds therefore intersect.
     pub(crate) fn covered(&self, includes: impl Fn(MachineId) -> bool) -> (usize, usize) {

@@ -8,9 +8,11 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use crate::appended::Appended;
 use crate::bootstrap::{InitialMembers, Vote};
 use crate::error::DiscoveryError;
 use crate::machine::MachineId;
+use crate::profile::Origin;
 
 /// The persistent state of a machine.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -21,12 +23,34 @@ pub(crate) struct State {
     pub(crate) vote: Vote,
     /// The bootstrap decision, once known.
     pub(crate) initial: Option<InitialMembers>,
-    /// The node ID that the leader assigned, if the machine is not an initial member.
+    /// The node ID that the leader assigned, or the node ID of an adopted log. `None` for an initial member.
     pub(crate) node: Option<u64>,
     /// The highest node ID that this machine has seen, including removed nodes.
     pub(crate) last_node: u64,
     /// The last known address of each member.
     pub(crate) peers: Vec<(u64, String)>,
+    pub(crate) origin: Appended<Origin>,
+}
+
+impl State {
+    /// Returns the machine's node ID if the machine is an initial member.
+    pub(crate) fn initial_node(&self) -> Option<u64> {
+        let mut members = self.initial.as_ref()?.members.iter().zip(1..);
+        members.find_map(|((machine, _), node)| (*machine == self.machine).then_some(node))
+    }
+
+    /// Returns the machine's node ID, once assigned.
+    pub(crate) fn assigned_node(&self) -> Option<u64> {
+        self.node.or_else(|| self.initial_node())
+    }
+
+    /// Returns the state of a machine whose log belongs to `node`. A state with another node ID is older than the log, and is discarded.
+    pub(crate) fn with_log_of(self, node: u64) -> Self {
+        if self.assigned_node() == Some(node) {
+            return self;
+        }
+        Self { machine: self.machine, start: self.start, node: Some(node), ..Self::default() }
+    }
 }
 
 /// The file header: the magic `QDISC` and a version byte. A CRC32C of the body follows.
@@ -69,7 +93,8 @@ impl StateFile {
     /// Replaces the file atomically, and returns once `state` is durable.
     pub(crate) fn save(&self, state: &State) -> io::Result<()> {
         let body = postcard::to_stdvec(state).map_err(io::Error::other)?;
-        let temporary_path = self.path.with_extension("new");
+        // The log shares the directory, and deletes all files `*.new` when it opens.
+        let temporary_path = self.path.with_extension("tmp");
         let mut file = self.options.open(&temporary_path)?;
         file.write_all(HEADER)?;
         file.write_all(&crc32c::crc32c(&body).to_le_bytes())?;
@@ -91,8 +116,8 @@ fn decode(bytes: &[u8]) -> Option<State> {
 
 fn damage_message(path: &Path) -> String {
     format!(
-        "{} is damaged, or of a newer version; if this machine has no log yet, remove the file; otherwise remove the whole directory, and the \
-         machine joins as a new member",
+        "{} is damaged, or of a newer version; remove the file. A machine with a log keeps its node ID, and any other machine joins as a \
+         new member",
         path.display()
     )
 }
@@ -118,6 +143,13 @@ mod tests {
         fs::create_dir(root.path().join("plain")).unwrap();
         fs::write(root.path().join("plain").join(NAME), "").unwrap();
         assert_eq!((modes("private"), modes("shared")), ([0o600, 0o700], modes("plain")));
+    }
+
+    #[test]
+    fn save_uses_no_file_that_the_log_deletes() {
+        let directory = tempfile::tempdir().unwrap();
+        fs::create_dir(directory.path().join("discovery.new")).unwrap();
+        StateFile::open(directory.path(), true).unwrap().0.save(&State::default()).unwrap();
     }
 
     #[test]

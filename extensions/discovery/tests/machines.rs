@@ -326,7 +326,11 @@ async fn old_image_at_new_address_without_follow_moves_waits_for_operator() {
 
     let image = fixture.start("image", 3).await;
     let second = fixture.start("b", 1).await;
-    let warning = second.wait_for_warning("discovery follows no moves").await;
+    let find_problem = async || {
+        let problems = second.node.health_report().await.ok()?.problems;
+        problems.iter().map(ToString::to_string).find(|text| text.contains("discovery follows no moves"))
+    };
+    let warning = eventually("the problem", find_problem).await;
     assert!(warning.contains(&format!("quorate address {} {}", image.id(), fixture.address(3))), "{warning}");
     let reads =
         [&second, &image].map(|running| timeout(Duration::from_secs(5), running.node.read(|sum| sum.0)));

@@ -35,6 +35,7 @@ mod server;
 mod source;
 #[cfg(test)]
 mod tests;
+mod waiting;
 
 pub use config::{MetricsText, StatusPageConfig};
 pub use members::{Connection, Member};

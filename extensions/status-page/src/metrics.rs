@@ -114,7 +114,7 @@ fn joined(labels: &[(&str, impl Display)]) -> String {
 }
 
 /// Escapes a label value for Prometheus' text format.
-fn escaped(value: &str) -> String {
+pub(crate) fn escaped(value: &str) -> String {
     value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }
 

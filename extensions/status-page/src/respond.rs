@@ -26,10 +26,10 @@ pub(crate) const PAGE_POLICY: &str = "default-src 'none'; style-src 'sha256-prVj
      base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 const DATA_POLICY: &str = "default-src 'none'; frame-ancestors 'none'";
 
-const TEXT: &str = "text/plain; charset=utf-8";
+pub(crate) const TEXT: &str = "text/plain; charset=utf-8";
 const NO_PASSWORD: &str =
     "This page needs its password: with any user name, or as `Authorization: Bearer PASSWORD`.\n";
-const NOT_FOUND: &str = "Not found. There are / /health /ready /metrics /status.json\n";
+pub(crate) const NOT_FOUND: &str = "Not found. There are / /health /ready /metrics /status.json\n";
 
 /// Time for which a readiness result and a health check are cached, so that many clients cause no more work than 1 client.
 const CACHE_TTL: Duration = Duration::from_millis(250);
@@ -66,23 +66,11 @@ impl Responder {
         request: &Request<B>,
         from: Option<SocketAddr>,
     ) -> Response<Full<Bytes>> {
-        if !has_allowed_host(request, &self.config.hosts) {
-            let reason = "Call this page by an IP address, localhost, or a name that its service allows (the option `hosts`).\n";
-            return new_response(StatusCode::MISDIRECTED_REQUEST, TEXT, reason);
-        }
-        if !matches!(*request.method(), Method::GET | Method::HEAD) {
-            let mut refusal = new_response(StatusCode::METHOD_NOT_ALLOWED, TEXT, "Only GET and HEAD.\n");
-            refusal.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET, HEAD"));
-            return refusal;
-        }
+        let may_read = match screen(request, from, &self.config, &self.authenticator) {
+            Ok(may_read) => may_read,
+            Err(refusal) => return *refusal,
+        };
         let path = request.uri().path();
-        let may_read = self.authenticator.admits(request, from, self.config.password.as_ref());
-        if !may_read && !matches!(path, "/health" | "/ready") {
-            let mut refusal = new_response(StatusCode::UNAUTHORIZED, TEXT, NO_PASSWORD);
-            let challenge = HeaderValue::from_static("Basic realm=\"quorate\", charset=\"UTF-8\"");
-            refusal.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
-            return refusal;
-        }
         let unavailable = |cause: &str| unavailable(if may_read { cause } else { "unavailable" });
         match path {
             "/" => {
@@ -158,11 +146,42 @@ impl Responder {
     }
 }
 
-fn unavailable(reason: &str) -> Response<Full<Bytes>> {
+/// Checks the host, the method and the password of a request. Returns whether the client may read more than health and readiness, or the refusal.
+pub(crate) fn screen<B>(
+    request: &Request<B>,
+    from: Option<SocketAddr>,
+    config: &StatusPageConfig,
+    authenticator: &Authenticator,
+) -> Result<bool, Box<Response<Full<Bytes>>>> {
+    if !has_allowed_host(request, &config.hosts) {
+        let reason = "Call this page by an IP address, localhost, or a name that its service allows (the option `hosts`).\n";
+        return Err(Box::new(new_response(StatusCode::MISDIRECTED_REQUEST, TEXT, reason)));
+    }
+    if !matches!(*request.method(), Method::GET | Method::HEAD) {
+        let mut refusal = new_response(StatusCode::METHOD_NOT_ALLOWED, TEXT, "Only GET and HEAD.\n");
+        refusal.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET, HEAD"));
+        return Err(Box::new(refusal));
+    }
+    let path = request.uri().path();
+    let may_read = authenticator.admits(request, from, config.password.as_ref());
+    if !may_read && !matches!(path, "/health" | "/ready") {
+        let mut refusal = new_response(StatusCode::UNAUTHORIZED, TEXT, NO_PASSWORD);
+        let challenge = HeaderValue::from_static("Basic realm=\"quorate\", charset=\"UTF-8\"");
+        refusal.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
+        return Err(Box::new(refusal));
+    }
+    Ok(may_read)
+}
+
+pub(crate) fn unavailable(reason: &str) -> Response<Full<Bytes>> {
     new_response(StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{reason}\n"))
 }
 
-fn new_response(status: StatusCode, kind: &'static str, body: impl Into<Bytes>) -> Response<Full<Bytes>> {
+pub(crate) fn new_response(
+    status: StatusCode,
+    kind: &'static str,
+    body: impl Into<Bytes>,
+) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(body.into()));
     *response.status_mut() = status;
     for (name, value) in [

@@ -7,9 +7,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use consensus_api::StateMachine;
+use http_body_util::Full;
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
+use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use node::Node;
 use tokio::net::{TcpListener, TcpStream, ToSocketAddrs};
@@ -47,9 +51,7 @@ impl StatusPage {
         address: impl ToSocketAddrs,
         source: Arc<dyn StatusSource>,
     ) -> io::Result<Self> {
-        config.check().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
-        let listener = TcpListener::bind(address).await?;
-        let address = listener.local_addr()?;
+        let (listener, address) = bind(&config, address).await?;
         if config.password.is_none() && !address.ip().to_canonical().is_loopback() {
             tracing::warn!(
                 node = source.status().node.0,
@@ -60,10 +62,57 @@ impl StatusPage {
         Ok(Self { address, accepting: tokio::spawn(source.supervise(Box::pin(accept(listener, responder)))) })
     }
 
+    /// Opens a page that has no node.
+    pub(crate) async fn open_for_handler(
+        address: impl ToSocketAddrs,
+        handler: impl Handler,
+    ) -> io::Result<Self> {
+        let (listener, address) = bind(handler.config(), address).await?;
+        Ok(Self { address, accepting: tokio::spawn(accept(listener, Arc::new(handler))) })
+    }
+
     /// Returns the address that the page listens on.
     pub const fn local_addr(&self) -> SocketAddr {
         self.address
     }
+
+    /// Closes the page, and returns once its port is free. Dropping the page frees the port only a little later.
+    pub async fn close(mut self) {
+        self.accepting.abort();
+        let _ = (&mut self.accepting).await;
+    }
+}
+
+/// The request handler that all connections of a page share.
+pub(crate) trait Handler: Send + Sync + 'static {
+    fn config(&self) -> &StatusPageConfig;
+
+    fn handle(
+        &self,
+        request: &Request<Incoming>,
+        from: Option<SocketAddr>,
+    ) -> impl Future<Output = Response<Full<Bytes>>> + Send;
+}
+
+impl Handler for Responder {
+    fn config(&self) -> &StatusPageConfig {
+        Self::config(self)
+    }
+
+    async fn handle(&self, request: &Request<Incoming>, from: Option<SocketAddr>) -> Response<Full<Bytes>> {
+        self.respond(request, from).await
+    }
+}
+
+/// Checks the options, and listens on `address`.
+async fn bind(
+    config: &StatusPageConfig,
+    address: impl ToSocketAddrs,
+) -> io::Result<(TcpListener, SocketAddr)> {
+    config.check().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
+    let listener = TcpListener::bind(address).await?;
+    let address = listener.local_addr()?;
+    Ok((listener, address))
 }
 
 impl Drop for StatusPage {
@@ -75,7 +124,7 @@ impl Drop for StatusPage {
 /// Backoff after a failed `accept`, for example because too many files are open.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-async fn accept(listener: TcpListener, responder: Arc<Responder>) {
+async fn accept(listener: TcpListener, responder: Arc<impl Handler>) {
     // Dropping the set closes every connection.
     let mut connections = JoinSet::new();
     let mut by_age: VecDeque<AbortHandle> = VecDeque::new();
@@ -102,13 +151,13 @@ async fn accept(listener: TcpListener, responder: Arc<Responder>) {
 }
 
 /// Serves a request. A client that sends or reads too slowly is disconnected.
-async fn serve(stream: TcpStream, responder: Arc<Responder>) {
+async fn serve(stream: TcpStream, responder: Arc<impl Handler>) {
     let (connection_max, bytes_max) =
         (responder.config().connection_max, responder.config().request_bytes_max);
     let (from, tls) = (stream.peer_addr().ok(), responder.config().tls.clone());
     let service = service_fn(move |request| {
         let responder = responder.clone();
-        async move { Ok::<_, Infallible>(responder.respond(&request, from).await) }
+        async move { Ok::<_, Infallible>(responder.handle(&request, from).await) }
     });
     let connection = async {
         let stream: Socket = match tls {

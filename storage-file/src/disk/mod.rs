@@ -165,7 +165,6 @@ impl RealFolder {
     }
 
     /// Returns a handle for `path` without checking or creating the directory.
-    #[cfg(feature = "tool")]
     pub(crate) const fn unchecked(path: PathBuf) -> Self {
         Self { path, owner_only: true }
     }

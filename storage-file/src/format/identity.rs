@@ -123,7 +123,7 @@ pub(crate) struct Owner {
     pub(crate) store: StoreId,
     is_substitute: bool,
     pub(crate) node: u64,
-    cluster: String,
+    pub(crate) cluster: String,
     engine: String,
 }
 

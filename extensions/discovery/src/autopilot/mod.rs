@@ -1,26 +1,30 @@
-//! [`Autopilot`]: automatic membership management on the leader. Adds machines, promotes learners and replaces dead members.
+//! [`Autopilot`]: automatic membership management on the leader. Adds machines, chooses the voters and replaces dead members.
 //!
 //! The autopilot is pure decision logic, which [`task`] runs alongside a node. Gossip is only a hint. Each step is a membership change that
 //! a majority must commit. A member counts as dead only if the leader's own connection to it has also been down for `replace_after`.
 
 mod presence;
 pub(crate) mod task;
+mod voters;
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
 use consensus_api::NodeId;
+use consensus_api::health::{Condition, ProblemKind};
 
 use crate::datagram::JoinRequest;
+use crate::diagnosis::{OPEN_UDP, list};
 use crate::machine::Machine;
+use crate::profile::Departure;
 
 pub(crate) use presence::{Presence, PresenceTracker};
 
 /// The settings of the autopilot.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Policy {
-    /// Target number of voters. Learners are promoted until the target is reached.
+    /// This machine's target number of voters.
     pub(crate) voters: usize,
     /// Time for which a member must be dead before it is removed. `None` disables removal.
     pub(crate) replace_after: Option<Duration>,
@@ -34,7 +38,12 @@ pub(crate) struct Policy {
 pub(crate) struct Member {
     pub(crate) node: NodeId,
     pub(crate) is_voter: bool,
+    /// True for the node that runs this autopilot.
+    pub(crate) is_local: bool,
+    /// The address in the membership. Empty if none is recorded.
     pub(crate) address: String,
+    /// The address that the local node dials. Empty if the node has none.
+    pub(crate) dialled: String,
     /// True if the membership records a `StoreId` for the member, which means that its node has run.
     pub(crate) has_store: bool,
     pub(crate) is_connected: bool,
@@ -60,6 +69,15 @@ pub(crate) enum Step {
     Remove {
         dead: NodeId,
     },
+    /// Moves the vote of `voter`, which becomes a learner, to the learner `by`.
+    Swap {
+        voter: NodeId,
+        by: NodeId,
+    },
+    /// Makes a voter a learner.
+    Demote {
+        node: NodeId,
+    },
 }
 
 impl fmt::Display for Step {
@@ -69,6 +87,8 @@ impl fmt::Display for Step {
             Self::Promote { node } => write!(f, "promotes node {node}"),
             Self::Replace { dead, by } => write!(f, "replaces node {dead} by node {by}"),
             Self::Remove { dead } => write!(f, "removes node {dead}"),
+            Self::Swap { voter, by } => write!(f, "moves the vote of node {voter} to node {by}"),
+            Self::Demote { node } => write!(f, "demotes node {node} to a learner"),
         }
     }
 }
@@ -84,6 +104,8 @@ pub(crate) enum Admission {
     Wait(String),
 }
 
+/// Silence of a connected member after which its gossip counts as blocked. The connection to a dead machine stays open for about as long.
+const GOSSIP_SILENCE_MIN: Duration = Duration::from_secs(10);
 /// Backoff before a failed step is retried, so that other steps can proceed.
 const BACKOFF: Duration = Duration::from_secs(5);
 
@@ -123,23 +145,37 @@ impl Autopilot {
 
     /// Returns the next step for the leader, with its reason.
     pub(crate) fn next_step(&self) -> Option<(Step, String)> {
-        let standbys = || self.members.iter().filter(|it| !it.is_voter && it.is_connected && it.is_caught_up);
-        let (voters, wanted) = (self.members.iter().filter(|it| it.is_voter).count(), self.policy.voters);
-        let promotions = standbys().filter(|_| voters < wanted).map(|learner| {
-            (
-                Step::Promote { node: learner.node },
-                format!("there are {voters} voters, and {wanted} are wanted"),
-            )
-        });
         let dead =
             || self.members.iter().filter_map(|member| Some((member, self.removal_reason(member.node)?)));
         let replacements = dead().filter(|(dead, _)| dead.is_voter).flat_map(|(dead, reason)| {
-            standbys().map(move |by| (Step::Replace { dead: dead.node, by: by.node }, reason.clone()))
+            let standbys = self.standbys(Some(dead)).into_iter();
+            standbys.map(move |by| (Step::Replace { dead: dead.node, by: by.node }, reason.clone()))
         });
-        let removals = dead().filter(|(dead, _)| !dead.is_voter);
+        let left = self.members.iter().filter(|member| self.has_exited_for_good(member));
+        let left = left
+            .map(|member| (member, format!("node {} has stopped, and has asked to be removed", member.node)));
+        let removals = dead().chain(left).filter(|(dead, _)| !dead.is_voter);
         let removals = removals.map(|(dead, reason)| (Step::Remove { dead: dead.node }, reason));
-        let mut steps = promotions.chain(replacements).chain(removals);
+        let mut steps = (self.promotions().into_iter())
+            .chain(replacements)
+            .chain(self.handovers())
+            .chain(removals)
+            .chain(self.demotion())
+            .chain(self.zone_swap());
         steps.find(|(step, _)| !self.has_failed(step))
+    }
+
+    /// Returns true if a member has announced that it leaves, and neither the local node nor gossip has heard from it since.
+    fn has_exited_for_good(&self, member: &Member) -> bool {
+        !member.is_connected
+            && self.departure(member) == Some(Departure::Leaving)
+            && !self.machines_of(member.node).any(Machine::is_alive)
+            && self.has_majority()
+    }
+
+    /// Returns true if a majority of the voters is connected. Otherwise the local node is probably the partitioned node.
+    fn has_majority(&self) -> bool {
+        self.voters().filter(|voter| voter.is_connected).count() * 2 > self.voters().count()
     }
 
     fn has_failed(&self, step: &Step) -> bool {
@@ -150,22 +186,55 @@ impl Autopilot {
         self.machines.iter().filter(move |machine| machine.node == Some(node))
     }
 
-    /// Returns the gossiped addresses to dial for disconnected members, if moves are followed. Used on every node, even without a leader.
+    /// Returns the gossiped addresses to dial for disconnected members. If moves are not followed, returns only the addresses of members
+    /// that have no address yet. Used on every node, even without a leader.
     pub(crate) fn hints(&self) -> impl Iterator<Item = (NodeId, &str)> {
-        self.gossiped_addresses().filter(|_| self.policy.follows_moves)
+        let is_new = |member: &Member| member.address.is_empty() && member.dialled.is_empty();
+        let followed =
+            self.gossiped_addresses().filter(move |(member, _)| self.policy.follows_moves || is_new(member));
+        followed.map(|(member, address)| (member.node, address))
     }
 
-    /// Returns the gossiped addresses of disconnected members, if moves are not followed. An operator must confirm a changed address.
-    pub(crate) fn unconfirmed(&self) -> impl Iterator<Item = (NodeId, &str)> {
-        self.gossiped_addresses().filter(|_| !self.policy.follows_moves)
+    /// Returns each disconnected member that gossip reports at another address, if moves are not followed. An operator must confirm the address.
+    pub(crate) fn unconfirmed(&self) -> impl Iterator<Item = (&Member, &str)> {
+        let has_moved =
+            |(member, address): &(&Member, &str)| !member.dialled.is_empty() && member.dialled != *address;
+        self.gossiped_addresses().filter(|_| !self.policy.follows_moves).filter(has_moved)
     }
 
     /// Returns the address of each disconnected member that gossip reports as alive.
-    fn gossiped_addresses(&self) -> impl Iterator<Item = (NodeId, &str)> {
+    fn gossiped_addresses(&self) -> impl Iterator<Item = (&Member, &str)> {
         self.members.iter().filter(|member| !member.is_connected).filter_map(|member| {
             let machine = self.machines_of(member.node).find(|machine| machine.is_alive())?;
-            Some((member.node, &*machine.address))
+            Some((member, &*machine.address))
         })
+    }
+
+    /// Returns the faults that show in a comparison of gossip with the local node's connections.
+    pub(crate) fn conditions(&self) -> Vec<Condition> {
+        let unconfirmed = self.unconfirmed().map(|(member, address)| {
+            let Member { node, dialled, .. } = member;
+            let cause = format!(
+                "node {node} does not answer at {dialled}, and a machine at {address} claims to be node {node}; discovery follows no moves"
+            );
+            let remedy = format!(
+                "if that machine has the newest disk of node {node}, run `quorate address {node} {address}`, or without a leader restart \
+                 this node once with moves followed; if it runs on an older image, stop it and delete its data"
+            );
+            Condition::warning(ProblemKind::Discovery, cause, remedy).subject(format!("move of node {node} to {address}"))
+        });
+        let is_silent = |member: &&Member| {
+            let mut machines = self.machines_of(member.node);
+            member.is_connected
+                && !member.is_local
+                && machines.all(|it| it.suspected_for >= Some(GOSSIP_SILENCE_MIN))
+        };
+        let describe = |member: &Member| format!("node {} at {}", member.node, member.dialled);
+        let silent: Vec<String> = self.members.iter().filter(is_silent).map(describe).collect();
+        let cause = format!("TCP connects, but gossip (UDP) gets no response from {}", list(&silent));
+        let remedy = format!("{OPEN_UDP}. A member that runs with a member list needs the seeds, too");
+        let blocked = Condition::warning(ProblemKind::Discovery, cause, remedy).subject("gossip");
+        unconfirmed.chain((!silent.is_empty()).then_some(blocked)).collect()
     }
 
     /// Returns the reason for removing `node`, or `None` if the member must stay.
@@ -176,10 +245,7 @@ impl Autopilot {
         let present = self.machines_of(node).filter(|machine| !machine.has_left);
         let dead_for =
             present.map(|it| it.suspected_for.unwrap_or_default()).fold(disconnected, Duration::min);
-        // If a majority appears dead, the local node is probably the partitioned node.
-        let voters = || self.members.iter().filter(|member| member.is_voter);
-        let has_majority = voters().filter(|voter| voter.is_connected).count() * 2 > voters().count();
-        (dead_for >= after && has_majority)
+        (dead_for >= after && self.has_majority())
             .then(|| format!("node {node} has been dead for {} s", dead_for.as_secs()))
     }
 

@@ -1,16 +1,18 @@
 //! [`Task`]: runs the [`Autopilot`] alongside a node, and executes its steps.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use consensus_api::{ConnectionState, Error, Index, Membership, MembershipError, NodeId, Role, StateMachine};
-use node::{Node, Status};
+use consensus_api::health::Condition;
+use consensus_api::{ConnectionState, Error, Index, Membership, NodeId, Role, StateMachine};
+use node::{HealthCheckGuard, Node, Status};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::{Admission, Autopilot, Member, Policy, PresenceTracker, Step};
 use crate::datagram::{JoinOutcome, JoinRequest};
+use crate::diagnosis::Debounce;
 use crate::driver::{AssignmentState, Command};
 use crate::machine::Machine;
 
@@ -33,8 +35,9 @@ pub(crate) struct Task<S: StateMachine> {
     presence: PresenceTracker,
     /// The number of warning thresholds that each suspected member has passed.
     warnings: BTreeMap<NodeId, usize>,
-    /// The new addresses that the operator was asked to confirm.
-    unconfirmed: BTreeMap<NodeId, String>,
+    debounce: Debounce,
+    /// The lasting faults, for the node's health checks.
+    conditions: watch::Sender<Vec<Condition>>,
     began: Instant,
 }
 
@@ -53,7 +56,8 @@ impl<S: StateMachine> Task<S> {
             autopilot,
             presence,
             warnings: BTreeMap::new(),
-            unconfirmed: BTreeMap::new(),
+            debounce: Debounce::default(),
+            conditions: watch::Sender::default(),
             began: Instant::now(),
         }
     }
@@ -85,6 +89,7 @@ impl<S: StateMachine> Task<S> {
 
     /// Handles join requests and periodic polls, with at most 1 membership change in flight.
     async fn run_loop(mut self, mut requests: mpsc::Receiver<(SocketAddr, JoinRequest)>) {
+        let _check = report_conditions(&self.node, self.conditions.subscribe());
         let mut poll = interval(POLL_INTERVAL);
         poll.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -112,7 +117,8 @@ impl<S: StateMachine> Task<S> {
         let presence = self.presence.observe(self.began.elapsed(), status.removed.is_some(), has_leader);
         self.observe(&status, &status.membership);
         self.autopilot.hints().for_each(|(node, address)| self.node.suggest_address(node, address));
-        self.warn_about_moves(&status);
+        self.conditions
+            .send_replace(self.debounce.lasting(self.began.elapsed(), self.autopilot.conditions()));
         self.warn_about_suspects(&status.membership);
         if status.role == Role::Leader
             && !status.membership.is_joint()
@@ -120,37 +126,24 @@ impl<S: StateMachine> Task<S> {
         {
             let _ = self.execute(step, &reason).await; // `execute` reports failures
         }
-        let reaches_quorum = status.membership.quorum_holds(|node| is_connected(&status, node));
-        Some(Command::Presence { presence, reaches_quorum })
-    }
-
-    /// Issues a warning for each new address that an operator must confirm.
-    fn warn_about_moves(&mut self, status: &Status) {
-        let mut unconfirmed = BTreeMap::new();
-        for (node, address) in self.autopilot.unconfirmed() {
-            let dialled =
-                status.connections.iter().find(|it| it.peer == node && it.reach == ConnectionState::Closed);
-            let Some(old) = dialled.map(|it| &*it.address).filter(|old| *old != address) else { continue };
-            if self.unconfirmed.get(&node).is_none_or(|warned| warned != address) {
-                self.node.warn(format!(
-                    "node {node} does not answer at {old}, and a machine at {address} claims to be node {node}; discovery follows no \
-                     moves; if that machine has the newest disk of node {node}, run `quorate address {node} {address}`, or without a leader \
-                     restart this node once with moves followed; if it runs on an older image, stop it and delete its data"
-                ));
-            }
-            unconfirmed.insert(node, address.to_owned());
-        }
-        self.unconfirmed = unconfirmed;
+        Some(Command::Presence {
+            presence,
+            reaches_quorum: reaches_quorum(&status),
+            cluster_id: self.node.cluster_id(),
+        })
     }
 
     fn observe(&mut self, status: &Status, members: &Membership) {
         let member = |node: NodeId| {
+            let connection = status.connections.iter().find(|connection| connection.peer == node);
             let progress = status.peers.iter().find(|progress| progress.peer == node);
             let matched = progress.filter(|it| !it.needs_snapshot).map_or(Index::ZERO, |it| it.matched);
             Member {
                 node,
                 is_voter: members.is_voter(node),
+                is_local: node == status.node,
                 address: members.address(node).unwrap_or_default().to_owned(),
+                dialled: connection.map(|it| it.address.to_string()).unwrap_or_default(),
                 has_store: members.store(node).is_some(),
                 is_connected: is_connected(status, node),
                 is_caught_up: matched > Index::ZERO && status.commit.0.saturating_sub(matched.0) <= LAG_MAX,
@@ -163,7 +156,13 @@ impl<S: StateMachine> Task<S> {
     /// Issues a warning when a member becomes suspected, at each threshold of `WARN_AFTER`, and when the member recovers.
     fn warn_about_suspects(&mut self, members: &Membership) {
         self.warnings.retain(|node, _| members.contains(*node));
-        for machine in self.machines.borrow().iter() {
+        let machines = self.machines.borrow();
+        let alive: BTreeSet<NodeId> =
+            machines.iter().filter(|it| it.is_alive()).filter_map(|it| it.node).collect();
+        // A machine that has lost its state file leaves a dead record with the same node ID.
+        for machine in
+            machines.iter().filter(|it| it.is_alive() || it.node.is_some_and(|node| !alive.contains(&node)))
+        {
             let Some(node) = machine.node.filter(|node| members.contains(*node)) else { continue };
             let Some(silence) = machine.suspected_for else {
                 if machine.is_alive() && self.warnings.remove(&node).is_some() {
@@ -234,23 +233,50 @@ impl<S: StateMachine> Task<S> {
             Step::Add { node, address } => self.node.add_learner(*node, address).await,
             Step::Promote { node } => self.node.promote(*node).await,
             Step::Remove { dead } => self.node.remove(*dead).await,
-            Step::Replace { dead, by } => {
-                let replaced = replaced(&self.node.members().await?, *dead, *by);
-                let replaced = replaced.map_err(|error| Error::Refused { reason: error.to_string() })?;
-                self.node.change_membership(replaced).await
-            }
+            Step::Replace { dead, by } => self.reassign(&[*by], &[], &[*dead]).await,
+            Step::Swap { voter, by } => self.reassign(&[*by], &[*voter], &[]).await,
+            Step::Demote { node } => self.reassign(&[], &[*node], &[]).await,
         }
+    }
+
+    /// Promotes, demotes and removes members in a single membership change.
+    async fn reassign(
+        &self,
+        promoted: &[NodeId],
+        demoted: &[NodeId],
+        removed: &[NodeId],
+    ) -> Result<(), Error> {
+        let members = self.node.members().await?;
+        // The step follows from the node's status, which may not have shown the last change.
+        let is_current = promoted.iter().all(|node| members.learners().contains(node))
+            && demoted.iter().chain(removed).all(|node| members.voters().contains(node));
+        if !is_current || members.is_joint() {
+            return Err(Error::Refused { reason: "the membership has changed meanwhile".to_owned() });
+        }
+        let (voters, learners): (Vec<_>, Vec<_>) =
+            members.members().filter(|node| !removed.contains(node)).partition(|node| {
+                promoted.contains(node) || (members.is_voter(*node) && !demoted.contains(node))
+            });
+        let changed = Membership::new(voters, [], learners)
+            .map_err(|error| Error::Refused { reason: error.to_string() })?;
+        self.node.change_membership(changed.with_member_info_of(&members)).await
     }
 }
 
-fn is_connected(status: &Status, node: NodeId) -> bool {
+/// Adds the current `conditions` to each health check of `node`, until the result is dropped.
+pub(crate) fn report_conditions<S: StateMachine, D>(
+    node: &Node<S, D>,
+    conditions: watch::Receiver<Vec<Condition>>,
+) -> HealthCheckGuard {
+    node.add_health_check(move |findings| findings.conditions.extend_from_slice(&conditions.borrow()))
+}
+
+pub(crate) fn is_connected(status: &Status, node: NodeId) -> bool {
     node == status.node
         || status.connections.iter().any(|it| it.peer == node && it.reach == ConnectionState::Open)
 }
 
-/// Returns the membership in which the learner `by` replaces the voter `dead`.
-fn replaced(members: &Membership, dead: NodeId, by: NodeId) -> Result<Membership, MembershipError> {
-    let voters = members.voters().iter().map(|voter| if *voter == dead { by } else { *voter });
-    let learners = members.learners().iter().copied().filter(|learner| *learner != by);
-    Ok(Membership::new(voters, [], learners)?.with_member_info_of(members))
+/// Returns true if the node is connected to a quorum of the voters.
+pub(crate) fn reaches_quorum(status: &Status) -> bool {
+    status.membership.quorum_holds(|node| is_connected(status, node))
 }

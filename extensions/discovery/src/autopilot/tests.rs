@@ -13,7 +13,17 @@ fn address(host: u64) -> String {
 fn machine(node: u64, host: u64, suspected_for: Option<Duration>) -> Machine {
     let (id, endpoint) = (MachineId(node), ([10, 0, 0, 1], 1).into());
     let (address, node) = (address(host), Some(NodeId(node)));
-    Machine { id, address, node, suspected_for, has_left: false, endpoint, started_at: 0, cluster: None }
+    Machine {
+        id,
+        address,
+        node,
+        suspected_for,
+        has_left: false,
+        endpoint,
+        started_at: 0,
+        cluster: None,
+        profile: None,
+    }
 }
 
 /// Returns voters 1 to 3 and learner 4. The nodes in `disconnected` have no connection.
@@ -21,7 +31,9 @@ fn members(disconnected: &[u64]) -> Vec<Member> {
     let member = |node| Member {
         node: NodeId(node),
         is_voter: node <= 3,
+        is_local: node == 1,
         address: address(node),
+        dialled: address(node),
         has_store: true,
         is_connected: !disconnected.contains(&node),
         is_caught_up: true,
@@ -48,6 +60,18 @@ fn hints_list_gossiped_addresses_of_disconnected_members() {
         [machine(1, 7, None), machine(2, 8, None), machine(3, 9, Some(AFTER)), machine(5, 5, None)];
     let autopilot = observed(Duration::ZERO, POLICY, &members(&[2, 3]), &machines);
     assert!(autopilot.hints().eq([(NodeId(2), &*address(8))]));
+}
+
+#[test]
+fn connected_member_without_gossip_is_reported() {
+    let machines = [machine(1, 1, None), machine(2, 2, Some(AFTER)), machine(4, 4, Some(BACKOFF))];
+    let causes = |disconnected| {
+        let conditions = observed(Duration::ZERO, POLICY, &members(disconnected), &machines).conditions();
+        conditions.into_iter().map(|condition| condition.cause).collect::<Vec<_>>()
+    };
+    let expected = "TCP connects, but gossip (UDP) gets no response from node 2 at 10.0.0.2:7000, node 3 at 10.0.0.3:7000";
+    assert_eq!(causes(&[]), [expected]);
+    assert!(causes(&[2, 3]).is_empty());
 }
 
 #[test]

@@ -46,6 +46,7 @@ impl Simulation {
             started_at: self.machines[*machine as usize].started_at,
             machine: MachineId(*machine),
             address: format!("m{machine}:1"),
+            zone: None,
         };
         let candidates = seen.iter().map(candidate).collect();
         let names: Vec<&[u64]> = seeds.chunks(1).collect();

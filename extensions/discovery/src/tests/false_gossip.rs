@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::config::FileLogConfig;
@@ -18,6 +19,7 @@ use crate::autopilot::Policy;
 use crate::autopilot::task::Task;
 use crate::datagram::JoinRequest;
 use crate::machine::{Machine, MachineId};
+use crate::profile::{Departure, Profile};
 
 /// A state machine that records all commands in order.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -61,6 +63,12 @@ pub(super) fn false_gossip(rng: &mut StdRng, addresses: &[String]) -> Vec<Machin
         endpoint: ([127, 0, 0, 1], 9).into(),
         started_at: 0,
         cluster: Some(rng.random_range(0..2)),
+        profile: Some(Arc::new(Profile {
+            zone: Some(rng.random_range(0..3).to_string()),
+            departure: rng.random_bool(0.05).then_some(Departure::Stopping),
+            demotes: true,
+            ..Profile::new(3, rng.random_range(1..=3))
+        })),
     };
     (0..count).map(&mut machine).collect()
 }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use consensus_api::NodeId;
+use consensus_api::{ClusterId, NodeId};
 use rand::RngExt as _;
 
 use crate::autopilot::task::POLL_INTERVAL;
@@ -12,6 +12,8 @@ use crate::autopilot::{Admission, Member, Step};
 use crate::bootstrap::InitialMembers;
 use crate::datagram::{JoinOutcome, JoinRequest};
 use crate::machine::MachineId;
+use crate::profile::{Departure, Origin};
+use crate::state_file::State;
 use crate::tests::false_gossip::false_gossip;
 use crate::tests::network::{DRIFT, Network, Process, endpoint};
 
@@ -31,6 +33,8 @@ pub(super) struct Entry {
 #[derive(Default, Debug)]
 pub(super) struct Log {
     initial: Option<InitialMembers>,
+    /// The ID of a restored cluster.
+    restored: Option<ClusterId>,
     pub(super) members: BTreeMap<u64, Entry>,
     /// The address index of the leader.
     leader: Option<usize>,
@@ -44,6 +48,16 @@ pub(super) struct Log {
 }
 
 impl Log {
+    /// Initializes the membership with the machines that have a restored log. The membership has no addresses yet.
+    pub(super) fn restore(&mut self, id: ClusterId, machines: &[State]) {
+        let cluster = Origin { id: Some(id), began_at: None }.derived_gossip_id().unwrap();
+        (self.initial, self.restored) = (Some(InitialMembers { cluster, members: Vec::new() }), Some(id));
+        for state in machines {
+            let store = Some((state.machine, Duration::ZERO));
+            self.members.insert(state.node.unwrap(), Entry { is_voter: true, address: String::new(), store });
+        }
+    }
+
     fn is_member(&self, process: &Process) -> bool {
         let entry = process.node().and_then(|node| self.members.get(&node));
         entry
@@ -160,7 +174,14 @@ impl Network {
             self.record_addresses(at);
         }
         self.observe(at);
+        // The initial members of a restored cluster agree on its ID once all of them have met.
+        let knows_id = self.log.restored.is_some()
+            && is_member
+            && self.log.voters().all(|voter| self.connected(at).contains(&voter));
         let process = self.processes.get_mut(&at).unwrap();
+        if let Some(id) = self.log.restored.filter(|_| knows_id) {
+            process.agent.set_cluster_id(process.clock(self.now), id);
+        }
         process.hints.extend(process.autopilot.hints().map(|(node, address)| (node.0, address.to_owned())));
         let presence =
             process.presence.observe(process.clock(self.now), sees_removal, leader.is_some() && is_member);
@@ -175,11 +196,13 @@ impl Network {
     }
 
     fn observe(&mut self, at: usize) {
-        let connected = self.connected(at);
+        let (connected, process) = (self.connected(at), &self.processes[&at]);
         let member = |(node, entry): (&u64, &Entry)| Member {
             node: NodeId(*node),
             is_voter: entry.is_voter,
+            is_local: process.node() == Some(*node),
             address: entry.address.clone(),
+            dialled: process.hints.get(node).unwrap_or(&entry.address).clone(),
             has_store: entry.store.is_some(),
             is_connected: connected.contains(node),
             is_caught_up: entry.store.is_some_and(|(_, since)| self.now >= since + CATCH_UP),
@@ -220,7 +243,22 @@ impl Network {
     /// Asserts the safety properties of an autopilot step.
     fn check(&self, at: usize, step: &Step) {
         let connected = self.connected(at);
-        if let Step::Replace { dead: NodeId(dead), .. } | Step::Remove { dead: NodeId(dead) } = step {
+        let has_left = |node: NodeId| {
+            let machines = self.processes[&at].agent.gossip().machines();
+            let departure = machines
+                .iter()
+                .find(|it| it.node == Some(node))
+                .and_then(|it| it.profile.as_ref()?.departure);
+            departure == Some(Departure::Leaving)
+                && !connected.contains(&node.0)
+                && !self.log.members[&node.0].is_voter
+        };
+        if let Step::Demote { .. } = step {
+            assert!(self.log.voters().count() > self.policy.voters, "{step}, and too few voters are left");
+        }
+        if let Step::Replace { dead: NodeId(dead), .. } | Step::Remove { dead: NodeId(dead) } = step
+            && !has_left(NodeId(*dead))
+        {
             let after =
                 self.policy.replace_after.expect("a member is removed although `replace_after` is not set");
             let machine = self.processes[&at].agent.state().machine;
@@ -228,7 +266,10 @@ impl Network {
             assert!(self.now >= seen + after.div_f64(1.0 + DRIFT), "{step}, which was connected at {seen:?}");
             assert!(self.log.is_majority(&connected), "{step} while the majority looks dead");
         }
-        if let Step::Replace { by: NodeId(node), .. } | Step::Promote { node: NodeId(node) } = step {
+        if let Step::Replace { by: NodeId(node), .. }
+        | Step::Swap { by: NodeId(node), .. }
+        | Step::Promote { node: NodeId(node) } = step
+        {
             let (_, since) = self.log.members[node].store.unwrap();
             assert!(connected.contains(node) && self.now >= since + CATCH_UP, "{step}, which lags");
         }
@@ -241,16 +282,23 @@ impl Network {
                 let entry = Entry { is_voter: false, address: address.clone(), store: None };
                 assert!(members.insert(node.0, entry).is_none(), "{step}, which is a member");
             }
-            Step::Promote { node } | Step::Replace { by: node, .. } => {
+            Step::Promote { node } | Step::Replace { by: node, .. } | Step::Swap { by: node, .. } => {
                 members.get_mut(&node.0).unwrap().is_voter = true;
             }
-            Step::Remove { .. } => {}
+            Step::Remove { .. } | Step::Demote { .. } => {}
+        }
+        if let Step::Swap { voter: node, .. } | Step::Demote { node } = &step {
+            members.get_mut(&node.0).unwrap().is_voter = false;
         }
         if let Step::Replace { dead, .. } | Step::Remove { dead } = &step {
             members.remove(&dead.0);
         }
-        let addresses: BTreeSet<&String> = members.values().map(|entry| &entry.address).collect();
-        assert_eq!(addresses.len(), members.len(), "{step}: two members have one address");
+        let addresses = || members.values().map(|entry| &entry.address).filter(|address| !address.is_empty());
+        assert_eq!(
+            addresses().collect::<BTreeSet<_>>().len(),
+            addresses().count(),
+            "{step}: two members have one address"
+        );
         self.log.steps.push(step);
     }
 

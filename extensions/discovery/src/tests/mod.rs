@@ -1,8 +1,11 @@
 //! Tests of whole machines: simulated machines, and real nodes with false gossip.
 
+mod adoption;
 mod false_gossip;
 mod fuzz;
 mod log;
 mod network;
+mod released;
 mod simulated;
 mod two_clusters;
+mod voters;

@@ -11,6 +11,7 @@ use crate::agent::{Agent, Location};
 use crate::autopilot::{Autopilot, Policy, PresenceTracker};
 use crate::datagram::Datagram;
 use crate::machine::MachineId;
+use crate::profile::Profile;
 use crate::seeds::Seeds;
 use crate::state_file::State;
 use crate::tests::log::Log;
@@ -60,7 +61,8 @@ pub(super) struct Network {
     pub(super) delay_max: Duration,
     /// All delivered datagrams, if recording is enabled.
     pub(super) traffic: Option<Vec<Datagram>>,
-    expected: usize,
+    /// The profile of the machines that start next.
+    pub(super) profile: Profile,
     in_flight: BTreeMap<(Duration, u64), (usize, usize, Datagram)>,
     pub(super) sent_count: u64,
 }
@@ -80,7 +82,7 @@ impl Network {
             policy: Policy { voters: expected.min(VOTERS_MAX), replace_after, follows_moves: true },
             delay_max: Duration::from_millis(10),
             traffic: None,
-            expected,
+            profile: Profile::new(expected, expected.min(VOTERS_MAX)),
             in_flight: BTreeMap::new(),
             sent_count: 0,
         }
@@ -88,6 +90,12 @@ impl Network {
 
     /// Starts a machine at the address index `at`, from a saved state or as a new machine.
     pub(super) fn start(&mut self, at: usize, state: Option<State>) {
+        self.start_with(at, state, self.profile.clone());
+    }
+
+    /// Starts a machine with its own settings.
+    pub(super) fn start_with(&mut self, at: usize, state: Option<State>, profile: Profile) {
+        let policy = Policy { voters: profile.voters, ..self.policy };
         let state =
             state.unwrap_or_else(|| State { machine: MachineId(self.rng.random()), ..State::default() });
         // Wall clocks are off by up to an hour.
@@ -98,8 +106,8 @@ impl Network {
         let (state, rng) =
             (State { start: state.start + 1, ..state }, StdRng::seed_from_u64(self.rng.random()));
         let process = Process {
-            agent: Agent::new(state, location, seeds, self.expected, self.policy, rng),
-            autopilot: Autopilot::new(self.policy),
+            agent: Agent::new(state, location, seeds, profile, policy, rng),
+            autopilot: Autopilot::new(policy),
             presence: PresenceTracker::new(self.policy.replace_after),
             hints: BTreeMap::new(),
             polls_at: self.now,
@@ -170,7 +178,7 @@ impl Network {
         self.send(at);
     }
 
-    fn send(&mut self, from: usize) {
+    pub(super) fn send(&mut self, from: usize) {
         let process = self.processes.get_mut(&from).unwrap();
         let rounding = Duration::from_micros(1);
         process.wakes_at = process.started + process.agent.wakes_at().div_f64(process.rate) + rounding;

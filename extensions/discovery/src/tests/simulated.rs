@@ -12,7 +12,7 @@ use crate::machine::Machine;
 use crate::state_file::State;
 use crate::tests::network::{DRIFT, Network};
 
-const SECOND: Duration = Duration::from_secs(1);
+pub(super) const SECOND: Duration = Duration::from_secs(1);
 const REPLACE_AFTER: Duration = Duration::from_secs(10);
 
 fn all_assigned(network: &Network) -> bool {
@@ -24,7 +24,12 @@ fn is_any_suspected(network: &Network) -> bool {
 }
 
 /// Returns a converged cluster of `machines` machines.
-fn formed(seed: u64, machines: usize, expected: usize, replace_after: Option<Duration>) -> Network {
+pub(super) fn formed(
+    seed: u64,
+    machines: usize,
+    expected: usize,
+    replace_after: Option<Duration>,
+) -> Network {
     let mut network = Network::new(seed, expected, replace_after);
     (0..machines).for_each(|at| network.start(at, None));
     network.run(12 * SECOND);
@@ -224,5 +229,5 @@ fn autopilot_under_faults_stays_safe_and_repairs_cluster() {
         assert!(network.is_converged(), "{waiting:?}\n{:?}", network.log.members);
         kinds.extend(network.log.steps.iter().map(|step| format!("{:?}", discriminant(step))));
     }
-    assert_eq!(BTreeSet::from_iter(kinds).len(), 4, "each kind of step was taken");
+    assert_eq!(BTreeSet::from_iter(kinds).len(), 5, "each kind of step was taken, except a demotion");
 }

@@ -11,6 +11,7 @@ use crate::bootstrap::{InitialMembers, Message};
 use crate::datagram::{Datagram, JoinOutcome};
 use crate::gossip::GossipMessage;
 use crate::machine::MachineId;
+use crate::profile::Profile;
 use crate::records::Record;
 use crate::seeds::Seeds;
 use crate::state_file::State;
@@ -38,7 +39,8 @@ fn machine_with_cluster_id_ignores_members_of_other_cluster() {
     let at = Location { endpoint: endpoint(9), address: endpoint(9).to_string(), started_at: 0 };
     let policy = Policy { voters: 1, replace_after: None, follows_moves: true };
     let state = State { machine: me, start: 1, ..State::default() };
-    let mut agent = Agent::new(state, at, Seeds::new(1), 1, policy, StdRng::seed_from_u64(0));
+    let mut agent =
+        Agent::new(state, at, Seeds::new(1), Profile::new(1, 1), policy, StdRng::seed_from_u64(0));
     let records = GossipMessage::Records(vec![ours.clone(), other]);
     agent.receive(Duration::ZERO, ours.endpoint, Datagram::Gossip(records));
     let initial = InitialMembers { cluster: 1, members: vec![(ours.machine, ours.address.clone())] };

@@ -5,19 +5,30 @@ use std::collections::BTreeSet;
 use quorate::runtime::Role;
 use quorate::transport::Peers;
 use quorate::{Status, Tcp};
-use tokio::signal::ctrl_c;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
 use crate::cli::options::{NodeOptions, Options};
 use crate::console;
 use crate::credentials::LoadedCredentials;
 use crate::member::http::Http;
-use crate::member::{Member, Running};
+use crate::member::ports::check_distinct;
+use crate::member::waiting::Waiting;
+use crate::member::{ClientAuthentication, Member, Running};
 
 /// Runs a cluster of 3 members in this process. The members communicate over TCP.
 pub(crate) async fn run_three(options: Options) -> Result<(), String> {
     console::print(format_args!("data in {}", options.data.display()));
+    let first_ports = [
+        ("--port", Some(options.port)),
+        ("--client-port", options.client_port),
+        ("--http-port", options.http_port),
+    ];
+    let ports = first_ports.into_iter().filter_map(|(option, first)| Some((option, first?)));
+    check_distinct(ports.flat_map(|(option, first)| {
+        (first..=first + 2).map(move |port| (option, format!("127.0.0.1:{port}")))
+    }))
+    .await?;
     let mut listeners = Vec::new();
     for id in 1..=3_u64 {
         let listener = Tcp::listen("127.0.0.1:0").await.map_err(|error| error.to_string())?;
@@ -41,7 +52,10 @@ pub(crate) async fn run_three(options: Options) -> Result<(), String> {
             peers: peers.clone(),
             members: peers.iter().map(|(id, _)| id).collect(),
             credentials: LoadedCredentials::default(),
+            clients: ClientAuthentication::load(&options.common, &LoadedCredentials::default())
+                .map_err(|message| format!("node {id}: {message}"))?,
             joins: false,
+            waiting: Waiting::default(),
         };
         running.push(member.start(stop.clone()).await?);
         console::print(format_args!("node {id} serves on 127.0.0.1:{port}"));
@@ -54,8 +68,9 @@ pub(crate) async fn run_three(options: Options) -> Result<(), String> {
     let leader_text =
         if has_leader { format!("node {leader} leads") } else { "the engine has no leader".to_owned() };
     console::print(format_args!("{leader_text}; try: redis-cli -p {} set greeting hello", options.port));
+    let mut termination = Termination::new()?;
     console::print(format_args!("Ctrl-C stops them"));
-    run_until_stopped(running, stop).await
+    run_until_stopped(running, stop, termination.requested()).await
 }
 
 /// Returns the status page options of member `id` in the 3-member process. The page links to the pages of the other members.
@@ -75,10 +90,17 @@ pub(crate) async fn run_one(options: NodeOptions, joins: bool) -> Result<(), Str
     let with_node_id =
         |message: String| options.id.map_or(message.clone(), |id| format!("node {id}: {message}"));
     let credentials = options.credentials.load().map_err(with_node_id)?;
+    let clients = ClientAuthentication::load(&options.common, &credentials).map_err(with_node_id)?;
     credentials.reloader.reload_on_sighup()?;
+    check_distinct(listen_addresses(&options)).await.map_err(with_node_id)?;
     let peer_listener = Tcp::listen(&options.peer_listen).await.map_err(|error| error.to_string())?;
-    let (cluster, listen) = (&options.common.cluster, peer_listener.local_addr());
-    let discovered = options.discovery.find(cluster, listen, &options.data, &credentials).await?;
+    let mut termination = Termination::new()?;
+    let (waiting, listen) =
+        (open_waiting(&options, &credentials, &clients).await?, peer_listener.local_addr());
+    let discovered = tokio::select! {
+        found = options.discovery.find(&options.common, listen, &options.data, &credentials, &waiting) => found?,
+        () = termination.requested() => return Ok(()),
+    };
     let (id, peers, members, joins) = if let Some((_, assignment)) = &discovered {
         (assignment.node, assignment.peers.clone().into(), assignment.members.clone(), assignment.joins)
     } else {
@@ -101,13 +123,20 @@ pub(crate) async fn run_one(options: NodeOptions, joins: bool) -> Result<(), Str
         peer_listener,
         peers: peers.clone(),
         members,
-        credentials: credentials.clone(),
+        credentials,
+        clients,
         joins,
+        waiting,
     };
-    let running = member.start(stop.clone()).await?;
-    let status = running.node.status();
+    // Reading a long log must not delay the exit. The log survives an exit at any point.
+    let running = tokio::select! {
+        biased;
+        running = member.start(stop.clone()) => running?,
+        () = termination.requested() => return Ok(()),
+    };
+    let (node, status) = (running.node.clone(), running.node.status());
     match &discovered {
-        Some((discovery, _)) => discovery.follow(&running.node).await,
+        Some((discovery, _)) => discovery.follow(&node).await,
         None if !joins => warn_if_peers_differ(&status, &peers),
         None => {}
     }
@@ -118,7 +147,73 @@ pub(crate) async fn run_one(options: NodeOptions, joins: bool) -> Result<(), Str
         status.engine,
         options.data.display()
     ));
-    run_until_stopped(vec![running], stop).await
+    let prepared = async {
+        termination.requested().await;
+        if let Some((discovery, _)) = &discovered {
+            termination.unless_requested(discovery.prepare_stop(&node)).await;
+        }
+    };
+    run_until_stopped(vec![running], stop, prepared).await
+}
+
+/// Opens the listeners that explain a wait for discovery. A member with a member list does not wait.
+async fn open_waiting(
+    options: &NodeOptions,
+    credentials: &LoadedCredentials,
+    clients: &ClientAuthentication,
+) -> Result<Waiting, String> {
+    if options.discovery.seeds.is_empty() {
+        return Ok(Waiting::default());
+    }
+    Waiting::open(
+        &options.common.cluster,
+        &options.http,
+        options.client_listen.as_deref(),
+        credentials,
+        clients,
+    )
+    .await
+}
+
+/// Returns each option that opens a TCP port, with its address.
+fn listen_addresses(options: &NodeOptions) -> impl Iterator<Item = (&'static str, String)> {
+    let addresses = [
+        ("--listen", Some(&options.listen)),
+        ("--peer-listen", Some(&options.peer_listen)),
+        ("--tls-listen", options.tls_listen.as_ref()),
+        ("--client-listen", options.client_listen.as_ref()),
+        ("--http", options.http.address.as_ref()),
+        ("--https", options.http.https.as_ref()),
+    ];
+    addresses.into_iter().filter_map(|(option, address)| Some((option, address?.clone())))
+}
+
+/// The handlers of SIGINT (Ctrl-C) and SIGTERM.
+struct Termination([Signal; 2]);
+
+impl Termination {
+    fn new() -> Result<Self, String> {
+        let handler =
+            |kind| signal(kind).map_err(|error| format!("cannot install a signal handler: {error}"));
+        Ok(Self([handler(SignalKind::interrupt())?, handler(SignalKind::terminate())?]))
+    }
+
+    /// Waits for the next signal.
+    async fn requested(&mut self) {
+        let [interrupt, terminate] = &mut self.0;
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+    }
+
+    /// Runs `work` until it ends, or until the next signal.
+    async fn unless_requested(&mut self, work: impl Future<Output = ()>) {
+        tokio::select! {
+            () = work => {}
+            () = self.requested() => {}
+        }
+    }
 }
 
 /// Warns if `--peer` differs from the membership in the log. `--peer` defines the membership only when the cluster bootstraps.
@@ -132,14 +227,15 @@ fn warn_if_peers_differ(status: &Status, peers: &Peers) {
     }
 }
 
-/// Waits for Ctrl-C, SIGTERM or the failure of a member, and then stops all members.
-async fn run_until_stopped(running: Vec<Running>, stop: watch::Sender<bool>) -> Result<(), String> {
+/// Waits for `terminated` or the failure of a member, and then stops all members.
+async fn run_until_stopped(
+    running: Vec<Running>,
+    stop: watch::Sender<bool>,
+    terminated: impl Future<Output = ()>,
+) -> Result<(), String> {
     let mut stopping = stop.subscribe();
-    let mut terminate = signal(SignalKind::terminate())
-        .map_err(|error| format!("cannot install a signal handler: {error}"))?;
     tokio::select! {
-        requested = ctrl_c() => requested.map_err(|error| format!("cannot install a signal handler: {error}"))?,
-        _ = terminate.recv() => {}
+        () = terminated => {}
         _ = stopping.wait_for(|stopping| *stopping) => {}
     }
     stop.send_replace(true);

@@ -1,6 +1,7 @@
 //! The status page of a member, for browsers and monitoring systems.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 
 use clap::{ArgGroup, Args};
@@ -39,33 +40,47 @@ pub(crate) struct Http {
 impl Http {
     /// Opens the configured listeners, which close when the result is dropped. An error states the cause and the remedy.
     ///
-    /// `client` is the member's address for Redis clients. The page uses the same `passwords` and certificate as that port.
+    /// Remedies start with `admin_command`. The page uses the same `passwords` and certificate as the port for Redis clients.
     pub(crate) async fn open(
         self,
-        client: &str,
+        admin_command: &str,
         node: Node<Store>,
         passwords: Passwords,
         tls: Option<ListenerTls>,
     ) -> Result<Vec<StatusPage>, String> {
-        // The page suggests commands for an operator on this machine.
-        let endpoint = client.replace("0.0.0.0:", "127.0.0.1:");
+        let metrics =
+            self.discovery.clone().map(|discovery| MetricsText::new(move || discovery.metrics_text()));
+        let mut pages = Vec::new();
+        for (address, config) in self.listeners(passwords, tls) {
+            let config = config.metrics(metrics.clone()).admin_command(Some(admin_command.to_owned()));
+            pages.push(
+                config
+                    .open(&address, node.clone())
+                    .await
+                    .map_err(|error| Self::open_error(&address, &error))?,
+            );
+        }
+        Ok(pages)
+    }
+
+    /// Returns the address and the configuration of each listener.
+    pub(crate) fn listeners(
+        &self,
+        passwords: Passwords,
+        tls: Option<ListenerTls>,
+    ) -> Vec<(String, StatusPageConfig)> {
         let requires_password = passwords.protect_page();
         let password = PagePassword::verified_by(move |given| passwords.is_known(given));
         let config = StatusPageConfig::default()
-            .hosts(self.hosts)
+            .hosts(self.hosts.clone())
             .password(requires_password.then_some(password))
-            .pages(self.pages)
-            .metrics(self.discovery.map(|discovery| MetricsText::new(move || discovery.metrics_text())))
-            .admin_command(Some(format!("kv admin --endpoint {endpoint}")));
-        let mut pages = Vec::new();
-        for (address, tls) in [(self.address, None), (self.https, tls.map(page_tls))] {
-            let Some(address) = address else { continue };
-            let opened = config.clone().tls(tls).open(&address, node.clone()).await;
-            pages.push(opened.map_err(|error| {
-                format!("cannot show a status page on {address}: {error}; see --http and --https")
-            })?);
-        }
-        Ok(pages)
+            .pages(self.pages.clone());
+        let listeners = [(&self.address, None), (&self.https, tls.map(page_tls))].into_iter();
+        listeners.filter_map(|(address, tls)| Some((address.clone()?, config.clone().tls(tls)))).collect()
+    }
+
+    pub(crate) fn open_error(address: &str, error: &io::Error) -> String {
+        format!("cannot show a status page on {address}: {error}; see --http and --https")
     }
 }
 

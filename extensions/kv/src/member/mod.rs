@@ -4,17 +4,21 @@ mod client_port;
 pub(crate) mod discovery;
 pub(crate) mod http;
 pub(crate) mod options;
+pub(crate) mod ports;
+pub(crate) mod waiting;
 
 use std::error::Error;
 use std::fmt::Display;
 use std::io;
+use std::mem;
 use std::path::PathBuf;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use quorate::client::ClientAccess;
 use quorate::transport::{Peers, TcpListener as PeerListener};
 use quorate::{FileLog, Node, NodeId, StartError};
-use tokio::net::{TcpSocket, lookup_host};
+use tokio::net::{TcpListener, TcpSocket, lookup_host};
 use tokio::runtime;
 use tokio::sync::{oneshot, watch};
 use tokio::time::sleep;
@@ -23,6 +27,8 @@ use crate::console;
 use crate::credentials::LoadedCredentials;
 use crate::member::http::Http;
 use crate::member::options::{EngineChoice, MemberOptions};
+use crate::member::waiting::Waiting;
+use crate::server::passwords::Passwords;
 use crate::server::serve;
 use crate::state::store::Store;
 use crate::units::is_loopback;
@@ -48,8 +54,28 @@ pub(crate) struct Member {
     pub members: Vec<NodeId>,
     /// The secret and the certificates of this member.
     pub credentials: LoadedCredentials,
+    pub clients: ClientAuthentication,
     /// Whether the member waits to be added to a running cluster, instead of bootstrapping a cluster.
     pub joins: bool,
+    /// The listeners that hold the member's ports until its node has started.
+    pub waiting: Waiting,
+}
+
+/// The passwords and secrets that clients authenticate with. Clones share them, so a reload reaches all listeners.
+#[derive(Clone)]
+pub(crate) struct ClientAuthentication {
+    passwords: Passwords,
+    access: ClientAccess,
+}
+
+impl ClientAuthentication {
+    /// Reads the files, and registers them for reloading. An error names the file and the fault.
+    pub(crate) fn load(options: &MemberOptions, credentials: &LoadedCredentials) -> Result<Self, String> {
+        let (passwords, access) =
+            (options.passwords.load()?, options.client_secrets.load(&credentials.reloader)?);
+        passwords.add_to(&credentials.reloader);
+        Ok(Self { passwords, access: credentials.secure_clients(access) })
+    }
 }
 
 /// A handle to a started member.
@@ -97,14 +123,12 @@ impl Member {
     }
 
     async fn run(
-        self,
+        mut self,
         serving: oneshot::Sender<Node<Store>>,
         stop: &watch::Sender<bool>,
     ) -> Result<(), Box<dyn Error>> {
-        let reloader = &self.credentials.reloader;
-        let (passwords, access) = (self.common.passwords.load()?, self.common.client_secrets.load(reloader)?);
-        passwords.add_to(reloader);
-        reloader.set_node(self.id);
+        let ClientAuthentication { passwords, access } = self.clients.clone();
+        self.credentials.reloader.set_node(self.id);
         let credentials_check = self.credentials.health_check();
         let (limits, warnings) = self.common.limits.effective();
         warnings.iter().for_each(|message| console::warn(format_args!("node {}: {message}", self.id)));
@@ -113,21 +137,21 @@ impl Member {
             Some((address, tls)) => Some((reserve(address).await?, tls)),
             None => None,
         };
-        let (access, page_tls) =
-            (self.credentials.secure_clients(access), self.credentials.client_tls.clone());
+        let page_tls = self.credentials.client_tls.clone();
         self.check_open_ports(passwords.are_required())?;
-        let (redis_address, client_address, http) =
-            (self.listen.clone(), self.client_listen.clone(), self.http.clone());
+        let (admin_command, client_address, http) =
+            (self.admin_command(), self.client_listen.clone(), self.http.clone());
+        let waiting = mem::take(&mut self.waiting);
         let node = self.start_node()?;
         let _credentials_check = node.add_health_check(credentials_check);
+        waiting.close().await;
         let client_listener = match client_address {
             Some(address) => Some(client_port::open(&address, node.clone(), &limits, access).await?),
             None => None,
         };
-        let _pages = http.open(&redis_address, node.clone(), passwords.clone(), page_tls).await?;
-        let listener = socket.listen(LISTEN_BACKLOG)?;
-        let encrypted =
-            encrypted.map(|(socket, tls)| Ok::<_, io::Error>((socket.listen(LISTEN_BACKLOG)?, tls)));
+        let _pages = http.open(&admin_command, node.clone(), passwords.clone(), page_tls).await?;
+        let listener = listen(socket)?;
+        let encrypted = encrypted.map(|(socket, tls)| listen(socket).map(|listener| (listener, tls)));
         let _ = serving.send(node.clone());
         let (mut stopping, mut status) = (stop.subscribe(), node.watch());
         let stopped = async {
@@ -144,6 +168,23 @@ impl Member {
         sleep(DRAIN_TIME).await;
         drop((clients, client_listener));
         cause.map_or(Ok(()), |cause| Err(cause.as_ref().into()))
+    }
+
+    /// Returns the start of the commands that the status page suggests. The reader of the page may be on another machine.
+    fn admin_command(&self) -> String {
+        let (program, address) = match &self.client_listen {
+            Some(address) if self.common.client_secrets.client_admin_secret_file.is_some() => {
+                ("quorate", address)
+            }
+            _ => ("kv admin", &self.listen),
+        };
+        let own_address = self.peers.address(self.id).and_then(|address| address.rsplit_once(':'));
+        match address.rsplit_once(':') {
+            Some(("0.0.0.0" | "[::]", port)) => {
+                format!("{program} --endpoint {}:{port}", own_address.map_or("127.0.0.1", |(host, _)| host))
+            }
+            _ => format!("{program} --endpoint {address}"),
+        }
     }
 
     /// Warns about ports that other machines can reach without authentication.
@@ -244,12 +285,22 @@ fn open_port<'a>(
 
 /// Binds the address for clients without listening on it, because no client can be served before the node runs.
 async fn reserve(address: &str) -> Result<TcpSocket, String> {
-    bind(address).await.map_err(|error| match error.kind() {
+    bind(address).await.map_err(|error| listen_error(address, &error))
+}
+
+/// Listens on a reserved socket. Another listener may have taken the address meanwhile.
+fn listen(socket: TcpSocket) -> Result<TcpListener, String> {
+    let address = socket.local_addr().map_err(|error| error.to_string())?;
+    socket.listen(LISTEN_BACKLOG).map_err(|error| listen_error(&address.to_string(), &error))
+}
+
+fn listen_error(address: &str, error: &io::Error) -> String {
+    match error.kind() {
         io::ErrorKind::AddrInUse => {
             format!("{address} is in use; stop the other process, or serve clients elsewhere")
         }
         _ => format!("cannot serve clients on {address}: {error}"),
-    })
+    }
 }
 
 async fn bind(address: &str) -> io::Result<TcpSocket> {

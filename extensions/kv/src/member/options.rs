@@ -39,7 +39,7 @@ pub(crate) struct MemberOptions {
     /// The maximum election timeout. The minimum is half of it. The same on every member.
     #[arg(long, default_value_t = 2000, value_name = "MS", value_parser = election_timeout)]
     pub election_timeout_ms: u64,
-    /// This member's zone, for --preferred-zone.
+    /// This member's zone, for --preferred-zone. With --seeds, the voters are spread over the zones.
     #[arg(long, value_name = "NAME", value_parser = name)]
     pub zone: Option<String>,
     /// The zone that should have the leader. The same on every member.

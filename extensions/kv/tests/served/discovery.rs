@@ -1,96 +1,92 @@
 //! Discovery by gossip: machines with the same options form a cluster.
 
-use std::process::Stdio;
-use std::time::Instant;
+mod machines;
+mod restore;
+mod voters;
 
-use tempfile::TempDir;
-
-use crate::processes::{command, connect, kv, wait_for};
-use crate::status_page::get_at;
-use tests::ports::free_ports;
-use tests::process::Process;
+use tests::engines::Needs;
 use tests::selected;
 
-struct Machines {
-    directory: TempDir,
-    clients: [u16; 4],
-    pages: [u16; 4],
-    peers: [u16; 5],
-}
+use crate::processes::{kv, output_of, wait_for};
+use machines::Machines;
 
-impl Machines {
-    fn new() -> Self {
-        Self {
-            directory: TempDir::new().unwrap(),
-            clients: free_ports(),
-            pages: free_ports(),
-            peers: free_ports(),
-        }
-    }
-
-    /// Starts machine number `at`, with the peer port number `peer`.
-    fn start(&self, at: usize, peer: usize) -> Process {
-        let address = |port: u16| format!("127.0.0.1:{port}");
-        let seeds = self.peers[..3].iter().map(|port| address(*port)).collect::<Vec<_>>().join(",");
-        let mut command = kv();
-        command.args(["node", "--engine", selected::name().0, "--seeds", &seeds, "--expect", "3"]);
-        command.args(["--replace-after", "10", "--listen", &address(self.clients[at])]);
-        command.args(["--peer-listen", &address(self.peers[peer]), "--http", &address(self.pages[at])]);
-        command.arg("--data").arg(self.directory.path().join(at.to_string()));
-        Process::start(command.stdout(Stdio::null()))
-    }
-
-    fn query<A: redis::FromRedisValue>(&self, at: usize, words: &[&str]) -> Option<A> {
-        command(words).query(&mut connect(&format!("127.0.0.1:{}", self.clients[at])).ok()?).ok()
-    }
-
-    /// Returns the reply of machine `at` to ADMIN MEMBERS, which has a line for each member.
-    fn members(&self, at: usize) -> Option<String> {
-        self.query(at, &["ADMIN", "MEMBERS"])
-    }
+fn can_change_members(test: &str) -> bool {
+    selected::can_take(&format!("discovery::{test}"), Needs::MembershipChange)
 }
 
 #[test]
 fn discovery_bootstraps_follows_move_and_replaces_dead_member() {
-    let machines = Machines::new();
-    let _second = machines.start(1, 1);
-    let third = machines.start(2, 2);
-    let first = machines.start(0, 0);
-    let mut acknowledged = 0;
-    let mut write = || {
-        let key = acknowledged.to_string();
-        wait_for("a write", || machines.query::<String>(1, &["SET", &key, "v"]));
-        acknowledged += 1;
-    };
-    write();
+    let (mut machines, options) = (Machines::new(), &["--replace-after", "10"]);
+    machines.start_three(options);
     if !selected::capabilities().membership_change {
         return;
     }
-    let _fourth = machines.start(3, 3);
-    wait_for("the fourth machine to be a standby", || machines.members(1)?.contains("learner").then_some(()));
+    machines.start(3, options);
+    machines.wait_for_members(1, 3, 1);
 
     // The first machine restarts on another port. No member is given the new address.
-    drop(first);
-    let _first = machines.start(0, 4);
-    let moved = format!("127.0.0.1:{}", machines.peers[4]);
+    machines.kill(0);
+    machines.peer_ports.swap(0, 4);
+    machines.seeds = vec![4, 1, 2];
+    machines.start(0, options);
+    let moved = machines.peer_address(0);
     wait_for("the members to learn the new address", || machines.members(1)?.contains(&moved).then_some(()));
-    write();
+    machines.write(1);
 
-    drop(third);
-    let (dead, since) = (format!("127.0.0.1:{}", machines.peers[2]), Instant::now());
-    wait_for("the metrics to show a suspected machine", || {
-        get_at(machines.pages[1], "/metrics", "")?.contains("state=\"suspected\"} 1").then_some(())
-    });
+    machines.kill(2);
+    let dead = machines.peer_address(2);
+    machines.wait_for_page(1, "/metrics", "state=\"suspected\"} 1");
     wait_for("the dead member to be replaced", || {
-        write();
+        machines.write(1);
         let members = machines.members(1)?;
         (!members.contains(&dead) && !members.contains("learner")).then_some(())
     });
-    println!("replaced after {:?}", since.elapsed());
-    assert_eq!(wait_for("a read", || machines.query::<usize>(3, &["DBSIZE"])), acknowledged);
-    let warnings = [0, 1].map(|at| get_at(machines.pages[at], "/status.json", "").unwrap()).concat();
+    machines.assert_has_all_keys(3);
+    let warnings = [0, 1].map(|at| machines.get(at, "/status.json")).concat();
     assert!(
         warnings.contains("is suspected to be dead") && warnings.contains("has been dead for"),
         "{warnings}"
     );
+}
+
+#[test]
+fn waiting_machine_is_healthy_and_says_what_it_waits_for() {
+    let mut machines = Machines::new();
+    machines.start(0, &[]);
+    let ready = machines.wait_for_page(0, "/ready", "1 of 3 expected machines");
+    let silent = machines.peer_address(2);
+    assert!(ready.starts_with("HTTP/1.1 503 ") && ready.contains(&silent), "{ready}");
+    machines.signal(0, "-HUP");
+    wait_for("the warning", || machines.log(0).contains("for UDP as well as TCP").then_some(()));
+    for (path, part) in [("/health", "\nok"), ("/", &*silent), ("/metrics", "\nquorate_discovery_machines{")]
+    {
+        let page = machines.get(0, path);
+        assert!(page.starts_with("HTTP/1.1 200 ") && page.contains(part), "{page}");
+    }
+    wait_for("quorate status", || machines.quorate(0, &["status"]).contains("1 of 3 expected").then_some(()));
+
+    machines.start(1, &[]);
+    machines.wait_for_page(1, "/ready", "2 of 3 expected machines");
+    machines.terminate(1);
+    (1..3).for_each(|at| machines.start(at, &[]));
+    machines.wait_for_no_problem(0, "discovery");
+}
+
+#[test]
+fn waiting_machine_with_ipv6_seeds_and_ipv4_listener_names_remedy() {
+    let mut machines = Machines::new();
+    machines.start_plain(0, &["--expect", "3", "--seeds", &format!("[::1]:{}", machines.peer_ports[1])]);
+    machines.wait_for_page(0, "/ready", "listen for members on an IPv6 address");
+}
+
+#[test]
+fn http_on_port_of_listen_fails_with_address_and_options() {
+    let machines = Machines::new();
+    let (address, peer) = (machines.peer_address(0), machines.peer_address(1));
+    let mut command = kv();
+    command
+        .args(["node", "--seeds", &peer, "--expect", "3", "--peer-listen", &peer, "--data"])
+        .arg(machines.path(0));
+    let error = output_of(command.args(["--listen", &address, "--http", &address])).unwrap_err();
+    assert!(error.contains(&format!("--http {address} and --listen {address} use the same port")), "{error}");
 }

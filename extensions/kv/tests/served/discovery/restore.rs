@@ -1,0 +1,147 @@
+//! Clusters that discovery has not bootstrapped: restored, recovered, or begun with a member list.
+
+use std::fs;
+
+use tests::selected;
+
+use super::can_change_members;
+use super::machines::Machines;
+use crate::processes::{engine_option, kv, output_of, wait_for};
+
+const RESTORED: &[&str] = &["--cluster", "kv-2", "--no-bootstrap"];
+
+/// Returns stopped machines with empty directories, and a backup of a cluster that had some keys.
+fn machines_with_backup() -> Machines {
+    let mut machines = Machines::new();
+    let [secret, backup] = ["secret", "backup"].map(|name| machines.path(name).to_str().unwrap().to_owned());
+    fs::write(&secret, "secret of the operators").unwrap();
+    let peer = format!("1={}", machines.peer_address(0));
+    machines.start_plain(0, &["--id", "1", "--peer", &peer, "--client-admin-secret-file", &secret]);
+    machines.write(0);
+    let output = machines.quorate(0, &["backup", &backup, "--secret-file", &secret]);
+    assert!(machines.path("backup").exists(), "{output}");
+    machines.kill(0);
+    fs::remove_dir_all(machines.path(0)).unwrap();
+    machines
+}
+
+fn restore(machines: &Machines, at: usize, options: &[&str]) {
+    let mut restore = kv();
+    restore.arg("restore").arg(machines.path("backup")).args(["--new-cluster", "kv-2"]).args(engine_option());
+    output_of(restore.args(options).arg("--into").arg(machines.path(at))).unwrap();
+}
+
+#[test]
+fn restored_machine_started_last_is_joined_by_waiting_machines() {
+    if !can_change_members("restore::restored_machine_started_last_is_joined_by_waiting_machines") {
+        return;
+    }
+    let mut machines = machines_with_backup();
+    (0..3).for_each(|at| machines.start(at, RESTORED));
+    // The first warning comes later than a bootstrap would.
+    wait_for("the warning", || machines.log(2).contains("set not to bootstrap").then_some(()));
+    restore(&machines, 3, &["--id", "7"]);
+    machines.start(3, RESTORED);
+    machines.wait_for_members(0, 3, 1);
+    machines.assert_has_all_keys(1);
+    machines.terminate(3);
+    machines.start(3, RESTORED);
+    machines.wait_for_page(3, "/status.json", "\"node\":\"7\",\"engine\"");
+    machines.wait_for_no_problem(3, "cluster_mismatch");
+}
+
+#[test]
+fn restored_initial_members_find_each_other() {
+    let mut machines = machines_with_backup();
+    for (at, id) in [(0, "3"), (1, "1"), (2, "2")] {
+        restore(&machines, at, &["--initial-members", "1,2,3", "--id", id]);
+        machines.start(at, &[RESTORED, &["--no-follow-moves"]].concat());
+        machines.wait_for_page(at, "/status.json", &format!("\"node\":\"{id}\",\"engine\""));
+    }
+    machines.write(0);
+    machines.terminate(1);
+    machines.start(1, RESTORED);
+    machines.assert_has_all_keys(1);
+    if selected::capabilities().membership_change {
+        machines.start(3, RESTORED);
+        machines.assert_has_all_keys(3);
+    }
+    machines.wait_for_no_problem(0, "cluster_mismatch");
+}
+
+#[test]
+fn recovered_survivor_is_joined_by_empty_machines() {
+    if !can_change_members("restore::recovered_survivor_is_joined_by_empty_machines") {
+        return;
+    }
+    let mut machines = Machines::new();
+    machines.start_three(&[]);
+    machines.assert_has_all_keys(1);
+    let page = machines.get(1, "/status.json");
+    let id = ["1", "2", "3"]
+        .into_iter()
+        .find(|id| page.contains(&format!("\"node\":\"{id}\",\"engine\"")))
+        .unwrap();
+    for at in 0..3 {
+        machines.kill(at);
+        fs::rename(machines.path(at), machines.path(format!("old-{at}"))).unwrap();
+    }
+    // The survivor's address goes to an empty machine.
+    let mut recover = kv();
+    recover.args(["unsafely-recover", "--id", id, "--data"]).arg(machines.path("old-1"));
+    let shown = output_of(&mut recover).unwrap();
+    let store = shown.rsplit(' ').next().unwrap();
+    output_of(
+        recover.args(["--new-cluster", "kv-2", "--accept-loss-of", store, "--into"]).arg(machines.path(2)),
+    )
+    .unwrap();
+    (0..3).for_each(|at| machines.start(at, RESTORED));
+    machines.wait_for_members(0, 3, 0);
+    machines.assert_has_all_keys(1);
+}
+
+#[test]
+fn empty_cluster_beside_restored_cluster_is_reported_by_both() {
+    let mut machines = machines_with_backup();
+    machines.seeds = vec![0, 1, 2, 3];
+    (0..3).for_each(|at| machines.start(at, &["--cluster", "kv-2"]));
+    machines.wait_until_ready(0);
+    restore(&machines, 3, &[]);
+    machines.start(3, &["--cluster", "kv-2", "--expect", "1"]);
+    let page = machines.wait_for_problem(0, "cluster_mismatch", "The other cluster is newer");
+    assert!(
+        page.contains(&format!("runs at {}, and began with existing data", machines.peer_address(3))),
+        "{page}"
+    );
+    machines.wait_for_problem(3, "cluster_mismatch", "This cluster is newer");
+    wait_for("the log line", || machines.log(1).contains("2 clusters have the same name").then_some(()));
+    (0..3).for_each(|at| machines.kill(at));
+    machines.wait_for_no_problem(3, "cluster_mismatch");
+}
+
+#[test]
+fn cluster_with_member_list_moves_to_seeds_and_keeps_data() {
+    let mut machines = Machines::new();
+    let peers = [0, 1, 2].map(|at| format!("{}={}", at + 1, machines.peer_address(at))).join(",");
+    (0..3).for_each(|at| machines.start_plain(at, &["--id", &(at + 1).to_string(), "--peer", &peers]));
+    (0..3).for_each(|at| machines.wait_until_ready(at));
+    for at in 0..3 {
+        machines.terminate(at);
+        machines.start(at, &["--no-bootstrap"]);
+        // The log of an engine with fixed members has no addresses, so all members must restart.
+        if !selected::capabilities().membership_change {
+            continue;
+        }
+        machines.write(at);
+        if at == 1 {
+            machines.wait_for_problem(0, "discovery", "gossip (UDP) gets no response from node 3");
+        }
+    }
+    machines.write(0);
+    machines.wait_for_no_problem(0, "discovery");
+    machines.assert_has_all_keys(1);
+    if selected::capabilities().membership_change {
+        machines.start(3, &["--no-bootstrap"]);
+        machines.assert_has_all_keys(3);
+    }
+}

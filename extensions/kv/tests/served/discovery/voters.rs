@@ -1,0 +1,81 @@
+//! The choice of the voters: replacing machines, changing the number of voters, and zones.
+
+use super::can_change_members;
+use super::machines::Machines;
+
+#[test]
+fn machines_replaced_as_by_autoscaler_keep_quorum() {
+    if !can_change_members("voters::machines_replaced_as_by_autoscaler_keep_quorum") {
+        return;
+    }
+    let mut machines = Machines::new();
+    machines.start_three(&["--leave-on-stop"]);
+    for old in 0..3 {
+        machines.start(old + 3, &["--leave-on-stop", "--no-bootstrap"]);
+        machines.wait_until_ready(old + 3);
+        machines.terminate(old);
+        machines.write(old + 3);
+    }
+    machines.wait_for_members(3, 3, 0);
+    machines.kill(4);
+    machines.assert_has_all_keys(5);
+}
+
+#[test]
+fn rolling_restart_with_or_without_standby_keeps_members() {
+    if !can_change_members("voters::rolling_restart_with_or_without_standby_keeps_members") {
+        return;
+    }
+    let mut machines = Machines::new();
+    machines.start_three(&[]);
+    for (standbys, options) in [(0, &["--leave-on-stop"][..]), (1, &[]), (1, &["--leave-on-stop"])] {
+        for at in 0..3 {
+            machines.terminate(at);
+            machines.write((at + 1) % 3);
+            machines.start(at, options);
+            machines.wait_until_ready(at);
+            machines.wait_for_members(at, 3, standbys);
+        }
+        if standbys == 0 {
+            machines.start(3, &[]);
+            machines.wait_until_ready(3);
+        }
+    }
+    machines.assert_has_all_keys(3);
+}
+
+#[test]
+fn voters_option_grows_cluster_to_five_and_shrinks_it() {
+    if !can_change_members("voters::voters_option_grows_cluster_to_five_and_shrinks_it") {
+        return;
+    }
+    let mut machines = Machines::new();
+    machines.start_three(&["--voters", "3"]);
+    (3..5).for_each(|at| machines.start(at, &["--voters", "5"]));
+    machines.wait_for_members(0, 5, 0);
+    machines.wait_for_problem(0, "discovery", "has the settings expect 3 and voters 5");
+    for at in 3..5 {
+        machines.terminate(at);
+        machines.start(at, &["--voters", "3"]);
+        machines.write(at);
+    }
+    machines.wait_for_members(0, 3, 2);
+    machines.wait_for_no_problem(0, "discovery");
+    machines.assert_has_all_keys(4);
+}
+
+#[test]
+fn zone_majority_is_reported_until_third_zone_has_a_machine() {
+    if !can_change_members("voters::zone_majority_is_reported_until_third_zone_has_a_machine") {
+        return;
+    }
+    let mut machines = Machines::new();
+    for (at, zone) in ["a", "a", "b"].into_iter().enumerate() {
+        machines.start(at, &["--zone", zone]);
+    }
+    machines.wait_for_problem(2, "zone_majority", "has a majority of the voters");
+    machines.start(3, &["--zone", "c"]);
+    machines.wait_for_no_problem(2, "zone_majority");
+    (0..2).for_each(|at| machines.kill(at));
+    machines.write(3);
+}
