@@ -28,6 +28,7 @@
 //! | [Discovery](discovery) | machines that find each other, and replace dead members |
 //! | [Monitoring](monitoring) | metrics, alerts, the dashboard, and log lines |
 //! | [Recovery](recovery) | damaged and lost disks, a lost majority, backups |
+//! | [Scrub and repair](scrub) | how a node finds and replaces damaged files |
 //! | [Storage errors](storage_errors) | what each message of the log means |
 //! | [Upgrading](upgrading) | new versions of your service and of quorate |
 //! | [Questions and answers](faq) | no leader, many elections, slow writes |
@@ -83,6 +84,7 @@ pages! {
     health "health",
     monitoring "monitoring",
     recovery "recovery",
+    scrub "scrub",
     storage_errors "storage-errors",
     upgrading "upgrading",
     faq "faq",

@@ -4,8 +4,8 @@
 pub use consensus_api::{
     Batch, Commands, DiskSpace, Entry, GroupStorage, HARD_STATE_BYTES_MAX, Identity, IncomingSnapshot,
     LogReader, LogRemoval, LogStorage, LogSummary, NoSnapshots, Op, RecordError, Recovered, RecoveredGroups,
-    Run, SNAPSHOT_CHUNK_BYTES_MAX, SessionOp, Simple, SimpleLog, SimpleReader, SnapshotMark, SnapshotReader,
-    SnapshotStorage, SnapshotWriter, StorageError, WriteSeq, record,
+    Repair, Run, SNAPSHOT_CHUNK_BYTES_MAX, SessionOp, Simple, SimpleLog, SimpleReader, SnapshotMark,
+    SnapshotReader, SnapshotStorage, SnapshotWriter, StorageError, WriteSeq, record,
 };
 #[doc(hidden)]
 #[allow(deprecated, reason = "released paths")]

@@ -1,5 +1,7 @@
 //! [`FileLogConfig`] and [`RecoveryMode`]: the configuration of a file log.
 
+use std::time::Duration;
+
 use consensus_api::{StoreId, options};
 
 options! {
@@ -19,7 +21,13 @@ options! {
         /// If a group has few live entries in that segment, they are copied forward. Otherwise the group is asked for a snapshot. More
         /// segments mean fewer snapshots and a slower start.
         shared_segments_max: u64 = [8] in [2 ..= 65536],
-        /// Runs all file I/O on the polling thread instead of background threads. Meant for deterministic simulation.
+        /// Maximum rate at which the scrub reads the segments and the snapshots to find damage. 0 disables the scrub.
+        #[doc(alias("checksum", "corruption"))]
+        scrub_bytes_per_second: u64 = [8 MiB] in [0 ..],
+        /// Time between the end of a pass of the scrub and the start of the next pass. The first pass starts after at most 10 minutes.
+        scrub_interval: Duration = [6 h] in [1 ms ..= 1_000_000 days],
+        /// Runs all file I/O on the polling thread instead of background threads. Meant for deterministic simulation. The log then has
+        /// no scrub, and reports no disk usage.
         inline: bool = [false] in [any],
         /// Recovery mode: the operator's decision about a log that would otherwise be rejected at startup.
         confirmed: RecoveryMode = [RecoveryMode::Strict] in [any],

@@ -14,7 +14,6 @@ use crate::format::copy_guard;
 use crate::format::identity::{self, Owner};
 use crate::format::operation::{DecodedOp, LogId, LogOp};
 use crate::format::segment::{self, Segment};
-use crate::groups;
 use crate::index::logs::Logs;
 use crate::log::LOCK;
 use crate::reader;
@@ -201,7 +200,7 @@ impl Inspection {
         let ReadOnlyRecovery { owner, copied, recovery } =
             found.or_else(|error| Err(segment::with_store_id(error, validation::store_of(directory)?)))?;
         for (id, log) in recovery.logs.iter() {
-            let group_directory = (id != LogId::FIRST).then(|| groups::directory_name(id, owner.store));
+            let group_directory = (id != LogId::FIRST).then(|| snapshots::directory_name(id, owner.store));
             let newest = snapshots::verify(&SnapshotDirectory::new(self.directory.clone(), group_directory))?;
             let marked_index = log.summary.snapshot_index();
             if newest < marked_index {

@@ -89,6 +89,12 @@
 //! overwrite; the write is then retried until it succeeds. The end of each segment is reserved for hard state and compactions. These
 //! still queue behind a waiting entry, because the log is written in order.
 //!
+//! # Damage in a running log
+//!
+//! A rate-limited *scrub* reads the segments and the snapshots in the background. The log reports damage in
+//! [`check_health`](consensus_api::LogStorage::check_health), and asks its node for the snapshot that makes the damaged file obsolete.
+//! `docs/scrub.md` has the details.
+//!
 //! # Assumptions
 //!
 //! A sector of 512 bytes is written atomically, and data is durable once a sync reports success. The crate needs Unix, for positional
@@ -108,15 +114,17 @@
 //!   injects faults.
 //! * `format`: the encoding of operations, batches, segments, `IDENTITY` and `PLACE`.
 //! * `index`: the in-memory summary and entry index of each log.
-//! * `shared`, `io_thread`, `reader`: state shared between threads, background I/O, and reads.
+//! * `damage`, `shared`, `io_thread`, `reader`: known damage, state shared between threads, background I/O, and reads.
 //! * `recovery`: reads the segments, and distinguishes a torn tail from damage.
 //! * `write`: the queue, group commit, segment rotation, preallocation and recycling.
 //! * `snapshots`: snapshot files.
+//! * `scrub`: verifies the files in the background, and measures the disk usage.
 //! * `startup`: validates the directory, applies the recovery mode, and starts the writer.
 //! * `log`, `groups`, `inspect`, `tool`: the public interfaces.
 
 mod compat;
 mod config;
+mod damage;
 pub mod disk;
 #[cfg(any(test, feature = "test-disks"))]
 #[doc(hidden)]
@@ -132,6 +140,7 @@ mod mutex;
 mod owner;
 mod reader;
 mod recovery;
+mod scrub;
 mod shared;
 #[cfg(any(test, feature = "test-disks"))]
 #[doc(hidden)]

@@ -7,8 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::task::{Context, Poll};
 
+use consensus_api::health::Findings;
 use consensus_api::{
-    Batch, DiskSpace, Identity, LogStorage, Op, Recovered, SnapshotStorage, StorageError, WriteSeq, record,
+    Batch, DiskSpace, Identity, LogStorage, Op, Recovered, Repair, SnapshotStorage, StorageError, WriteSeq,
+    record,
 };
 
 use crate::config::FileLogConfig;
@@ -17,6 +19,7 @@ use crate::format::identity;
 use crate::format::operation::LogId;
 use crate::io_thread::{IoThread, catch_panic};
 use crate::reader::FileReader;
+use crate::scrub::{Scrub, Target};
 use crate::snapshots::{FileSnapshots, SnapshotDirectory};
 use crate::startup;
 use crate::write::queue::Queue;
@@ -37,6 +40,8 @@ pub struct FileLog {
     reads: IoThread,
     /// `None` until the log is attached.
     pub(crate) writer_thread: Option<WriterThread>,
+    /// `None` until the log is attached, in inline mode, and on a simulated disk.
+    scrub: Option<Scrub>,
     /// Counter that gives temporary snapshot files unique names.
     temporary_snapshot_files: Arc<AtomicU64>,
     /// Declared last, so that the directory is unlocked after all I/O has ended.
@@ -106,6 +111,7 @@ impl FileLog {
                 shared,
             },
             writer_thread: None,
+            scrub: None,
             temporary_snapshot_files: Arc::default(),
             _lock: lock,
         })
@@ -145,6 +151,12 @@ impl FileLog {
         let (writer, recovered) = catch_panic(self.resources.directory.path(), || {
             startup::attach(resources, self.config, identity, allows_groups)
         })?;
+        if !self.config.inline && self.resources.directory.is_real() {
+            let Resources { directory, shared, .. } = self.resources.clone();
+            let (store, segments, queue) = (recovered.store, writer.segments(), self.queue.clone());
+            self.scrub =
+                Some(Scrub::spawn(&Target { directory, store, shared, segments, queue }, &self.config)?);
+        }
         self.writer_thread = Some(if self.config.inline {
             WriterThread::inline(writer, &self.queue, &self.resources.shared)
         } else {
@@ -157,6 +169,8 @@ impl FileLog {
     pub(crate) fn file_snapshots(&self) -> FileSnapshots {
         FileSnapshots {
             directory: SnapshotDirectory::new(self.resources.directory.clone(), None),
+            log: LogId::FIRST,
+            shared: self.resources.shared.clone(),
             io_thread: self.resources.background.clone(),
             recycled: self.resources.recycled.clone(),
             temporary_files_created: self.temporary_snapshot_files.clone(),
@@ -219,6 +233,14 @@ impl LogStorage for FileLog {
         space
     }
 
+    fn check_health(&self, findings: &mut Findings) {
+        self.resources.shared.check_health(LogId::FIRST, findings);
+    }
+
+    fn needed_repair(&self) -> Repair {
+        self.resources.shared.damage.needed_repair(LogId::FIRST)
+    }
+
     fn reader(&self) -> FileReader {
         FileReader {
             directory: self.resources.directory.clone(),
@@ -251,6 +273,7 @@ pub(crate) fn rejection_reason(batch: &Batch) -> Option<&'static str> {
 
 impl Drop for FileLog {
     fn drop(&mut self) {
+        self.scrub = None;
         self.writer_thread = None;
         self.resources.spares.drain();
         self.resources.background.drain();

@@ -14,6 +14,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_api::{Entry, Index, LogReader, StorageError};
 
+use crate::damage::{Fault, Subject};
 use crate::disk::{File, Folder, is_out_of_files};
 use crate::format::batch::{ALIGNMENT, BatchHeader, HEADER_BYTES};
 use crate::format::operation::{self, DecodedOp, LogId, Seed};
@@ -47,16 +48,31 @@ impl LogReader for FileReader {
         // Look up all extents under one lock, for a consistent view. A segment that is removed meanwhile stays open for this read.
         let extents = self.shared.logs().get(self.log).map(|log| log.extents.find(&range, bytes_max as u64));
         let Some(extents) = extents.filter(|extents| !extents.is_empty()) else { return Ok(Vec::new()) };
-        let directory = self.directory.clone();
-        self.io_thread.run(move || read(&*directory, &extents, bytes_max)).await
+        let (directory, shared) = (self.directory.clone(), self.shared.clone());
+        self.io_thread.run(move || read(&*directory, &shared, &extents, bytes_max)).await
     }
 }
 
-fn read(directory: &dyn Folder, extents: &[Extent], bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
+/// Records the damage that `error` proves in `extent`, so that the node knows of the repair when it gets the error.
+fn report(shared: &Shared, extent: &Extent, error: &StorageError) {
+    let seq = extent.segment.header.seq;
+    let is_needed = shared.damage.is_monitored() && seq >= shared.oldest_needed_segment();
+    if let Some(fault) = Fault::of(error, extent.offset).filter(|_| is_needed) {
+        shared.damage.record(Subject::Segment(seq), fault);
+        shared.plan_compactions();
+    }
+}
+
+fn read(
+    directory: &dyn Folder,
+    shared: &Shared,
+    extents: &[Extent],
+    bytes_max: usize,
+) -> Result<Vec<Entry>, StorageError> {
     let mut entries: Vec<Entry> = Vec::new();
     let mut bytes = 0;
     for extent in extents {
-        for entry in read_extent(directory, extent)? {
+        for entry in read_extent(directory, extent).inspect_err(|error| report(shared, extent, error))? {
             if bytes >= bytes_max && !entries.is_empty() {
                 return Ok(entries);
             }

@@ -1,12 +1,14 @@
 //! State shared by the writer, the readers and the task that polls the log: the index, and the durability progress.
 
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
+use consensus_api::health::{DiskUsage, Findings};
 use consensus_api::{DiskSpace, GroupId, StorageError, WriteSeq};
 
-use crate::format::operation::Seed;
+use crate::damage::Damage;
+use crate::format::operation::{LogId, Seed};
 use crate::index::logs::Logs;
 use crate::mutex::lock;
 
@@ -16,6 +18,12 @@ pub(crate) struct Shared {
     logs: Mutex<Logs>,
     progress: Mutex<Progress>,
     seed: AtomicU32,
+    pub(crate) damage: Damage,
+    disk_usage: Mutex<Option<DiskUsage>>,
+    /// Segment number and offset up to which the log is durable.
+    synced_position: Mutex<(u64, u64)>,
+    /// Number of the oldest segment that is not being removed.
+    oldest_needed_segment: AtomicU64,
 }
 
 /// Results of the writer for the task that polls the log.
@@ -79,6 +87,43 @@ impl Shared {
         self.seed.store(seed.0, Ordering::Relaxed);
     }
 
+    /// Returns the segment number and the offset up to which the log is durable.
+    pub(crate) fn synced_position(&self) -> (u64, u64) {
+        *lock(&self.synced_position)
+    }
+
+    pub(crate) fn set_synced_position(&self, segment: u64, end: u64) {
+        *lock(&self.synced_position) = (segment, end);
+    }
+
+    /// Returns the number of the oldest segment that is not being removed. The files of older segments may be overwritten.
+    pub(crate) fn oldest_needed_segment(&self) -> u64 {
+        self.oldest_needed_segment.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn set_oldest_needed_segment(&self, segment: u64) {
+        self.oldest_needed_segment.fetch_max(segment, Ordering::SeqCst);
+    }
+
+    pub(crate) fn set_disk_usage(&self, usage: Option<DiskUsage>) {
+        *lock(&self.disk_usage) = usage;
+    }
+
+    /// Updates the index up to which each log must be compacted before the damaged segments can be removed.
+    pub(crate) fn plan_compactions(&self) {
+        let Some(damaged) = self.damage.newest_segment() else { return };
+        // The lock orders concurrent plans. Segments are removed oldest first, so the entries in earlier segments must go too.
+        let logs = self.logs();
+        let live = logs.iter().filter_map(|(id, log)| Some((id, log.extents.highest_before(damaged + 1)?)));
+        self.damage.set_compactions(live.collect());
+    }
+
+    /// Adds the last measured disk usage, and the damage that concerns `log`.
+    pub(crate) fn check_health(&self, log: LogId, findings: &mut Findings) {
+        findings.disk = *lock(&self.disk_usage);
+        findings.conditions.extend(self.damage.conditions(log));
+    }
+
     /// Reports all batches up to `seq` as durable.
     pub(crate) fn publish_durable(&self, seq: WriteSeq) {
         self.update_progress(|progress| {
@@ -106,6 +151,7 @@ impl Shared {
 
     pub(crate) fn take_overdue(&self, groups: &mut Vec<GroupId>) {
         groups.append(&mut lock(&self.progress).overdue);
+        self.damage.take_groups_to_wake(groups);
     }
 
     pub(crate) fn set_full(&self, is_full: bool) {

@@ -18,7 +18,7 @@ mod upgrades;
 
 use failures::{failover, faults, full_disk, restarts, rollbacks, termination};
 use members::{addresses, joining, leadership, membership};
-use recovery::{backups, identity, initial_states, snapshot_transfer, unsafe_recovery};
+use recovery::{backups, identity, initial_states, scrub, snapshot_transfer, unsafe_recovery};
 use requests::{batching, distance, encodings, reads, sessions, writes};
 use services::{disk, disk_recovery, events, slow_apply};
 use state_machines::{machines, placement};
@@ -161,6 +161,12 @@ tests::on_every_engine! { tests::mount:
         commands_in_and_outside_sessions_keep_their_order,
         idle_session_expires_with_error,
         session_responses_survive_snapshots_and_restarts,
+    }
+    scrub {
+        damaged_files_of_idle_groups_are_replaced,
+        damaged_checkpoint_at_start_is_replaced_from_database,
+        damaged_checkpoint_without_database_comes_from_peer,
+        node_with_damaged_log_and_snapshot_rejoins needs MembershipChange,
     }
     snapshot_transfer {
         slightly_lagging_follower_gets_no_snapshot,

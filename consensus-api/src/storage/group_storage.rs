@@ -70,8 +70,8 @@ pub trait GroupStorage: Send + 'static {
     /// Performs the work that the logs share: starts writing the submitted batches, and notifies each log of the batches that became
     /// durable.
     ///
-    /// Appends to `overdue` the groups whose old entries prevent the storage from freeing space. The host makes those groups take a
-    /// snapshot.
+    /// Appends to `overdue` the groups whose old entries prevent the storage from freeing space, and the groups that have a new
+    /// [repair](LogStorage::needed_repair). The host wakes those groups, and makes them take a snapshot.
     ///
     /// # Errors
     /// Returns a [`StorageError`] for a failure that affects all logs.

@@ -7,7 +7,8 @@ use async_trait::async_trait;
 
 use crate::health::Findings;
 use crate::{
-    Batch, Entry, Identity, Index, LogSummary, NoSnapshots, SnapshotStorage, StorageError, StoreId, WriteSeq,
+    Batch, Entry, Identity, Index, LogSummary, NoSnapshots, Repair, SnapshotStorage, StorageError, StoreId,
+    WriteSeq,
 };
 
 /// The result of [`LogStorage::attach`]: the state of the log after recovery.
@@ -122,6 +123,12 @@ pub trait LogStorage: Send + 'static {
     /// Adds the disk usage and the current faults, such as corruption, to a health check. Must not block. The default adds nothing.
     fn check_health(&self, findings: &mut Findings) {
         let _ = findings;
+    }
+
+    /// Returns the work that the node has to do so that this storage can get rid of damaged data. Must be cheap, because the node calls it
+    /// whenever it handles events. The default returns no work.
+    fn needed_repair(&self) -> Repair {
+        Repair::default()
     }
 
     /// Returns a reader that is independent of the writer. Must be cheap. Called after [`attach`](Self::attach).

@@ -2,5 +2,6 @@
 
 pub(crate) mod group_storage;
 pub(crate) mod log_storage;
+pub(crate) mod repair;
 pub(crate) mod simple_log;
 pub(crate) mod snapshot_storage;

@@ -41,6 +41,13 @@ pub trait SnapshotStorage: Send + Sync + 'static {
         true
     }
 
+    /// Returns whether the log reports a snapshot in [`needed_repair`](crate::LogStorage::needed_repair) once opening or reading the
+    /// snapshot has shown damage. If so, a starting node reads the newest snapshot completely before it restores the snapshot, and gets the
+    /// state from a peer in case of damage. The default is `false`: damage then prevents the start.
+    fn reports_damage(&self) -> bool {
+        false
+    }
+
     /// Starts writing a snapshot. Dropping the writer abandons the snapshot.
     ///
     /// # Errors

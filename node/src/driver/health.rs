@@ -97,6 +97,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     fn own_report(&mut self, now: Time, wall: LogTime) -> (Status, MemberReport) {
         let mut findings = Findings::default();
         self.log.check_health(&mut findings);
+        self.replica.check_state(&mut findings);
         self.transport.check_health(&mut findings);
         self.health.service_checks.iter().filter_map(Weak::upgrade).for_each(|check| check(&mut findings));
         let connections = match &self.hosted {

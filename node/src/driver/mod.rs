@@ -324,6 +324,8 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         if !self.inputs.feedback.is_empty() {
             self.take_reports(now);
         }
+        // The replica must know of a repair before it gets the error of a read that has found the damage.
+        self.replica.set_needed_repair(self.log.needed_repair());
         if self.inputs.has_fetched() {
             self.take_fetched(now);
         }

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use consensus_api::health::Findings;
 use consensus_api::{
     Batch, DiskSpace, EngineName, Entry, GroupId, GroupStorage, Identity, Index, LogReader, LogRemoval,
-    LogStorage, Recovered, RecoveredGroups, SnapshotStorage, StorageError, WriteSeq,
+    LogStorage, Recovered, RecoveredGroups, Repair, SnapshotStorage, StorageError, WriteSeq,
 };
 
 /// A group storage of any type.
@@ -67,6 +67,10 @@ macro_rules! delegate {
 
         fn check_health(&self, findings: &mut Findings) {
             self.$field.check_health(findings);
+        }
+
+        fn needed_repair(&self) -> Repair {
+            self.$field.needed_repair()
         }
 
         fn snapshots(&self) -> Box<dyn SnapshotStorage> {

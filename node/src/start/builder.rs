@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use consensus_api::{
     Clock, ClusterName, Engine, Identity, Incarnation, Index, LogStorage, LogSummary, Membership, NodeId,
-    SnapshotStorage, StartError, StateMachine, StoreId, Transport,
+    Recovered, SnapshotStorage, StartError, StateMachine, StoreId, Transport,
 };
 use replica::{ApplyOn, NodeConfig, Replica, ReplicaSetup};
 use tokio::runtime::Handle;
@@ -16,6 +16,7 @@ use crate::handle::Node;
 use crate::host::group_setup::GroupSetup;
 use crate::start::assembly::Parts;
 use crate::start::choice::Choice;
+use crate::start::damaged_snapshot::DamagedSnapshot;
 use crate::start::initial_state::{recover_applier, save_initial_state};
 use crate::system_clock::SystemClock;
 use crate::worker::block_on::run_on_thread;
@@ -284,14 +285,9 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         let group = group_setup.as_ref().map(|group_setup| group_setup.registration.transport.group.0);
         let span = tracing::info_span!(parent: None, "node", id = node.0, cluster = %identity.cluster, group);
         let _guard = span.entered();
-        let mut recovered = storage.attach(&identity)?;
+        let recovered =
+            attach_log(&mut storage, &identity, &initial_members, group_setup.as_ref(), by_default)?;
         identity.store = recovered.store;
-        let is_only_member = initial_members.voters().len() == 1;
-        recovered.is_substitute |=
-            is_only_member && group_setup.as_ref().is_some_and(GroupSetup::is_substitute);
-        if by_default && recovered.outline == LogSummary::default() {
-            tracing::info!("no engine was named, so this new log is one of {}: {NAME_AN_ENGINE}", E::NAME);
-        }
 
         let snapshots: Arc<dyn SnapshotStorage> = storage.snapshots().into();
         if !snapshots.is_available() {
@@ -301,8 +297,11 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         let first_members =
             recovered.outline.snapshot.as_ref().map_or(&initial_members, |mark| &mark.membership);
         let fallback = FallbackRuntime::at_start(&runtime);
-        let (applier, snapshot, snapshot_bytes) =
-            recover_applier(machine, first_members, &*snapshots, node, &fallback)?;
+        let damaged = DamagedSnapshot::find(&storage, &*snapshots, &recovered, node, &fallback)?;
+        let (applier, snapshot, snapshot_bytes) = match &damaged {
+            Some(damaged) => damaged.open_applier(machine, first_members)?,
+            None => recover_applier(machine, first_members, &*snapshots, node, &fallback)?,
+        };
         let mut applier = applier.comparing_every(config.compare_every_entries);
         if applier.persisted_index().is_some() {
             config.apply_ahead_bytes_max = 0;
@@ -319,6 +318,7 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         };
         let mut replica = Replica::<E, _, _>::new(start, recovered)?;
         check_persisted_index(node, applier.persisted_index(), replica.standing().last)?;
+        damaged.map_or(Ok(()), |damaged| damaged.replace(&mut replica, &applier))?;
         replica.set_snapshot_bytes(snapshot_bytes);
         replica.attach(&mut applier, snapshots.is_available())?;
         save_initial_state(&mut replica, &mut applier, &*snapshots, &fallback)?;
@@ -337,6 +337,26 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         };
         parts.start(group_setup, &runtime)
     }
+}
+
+/// Recovers or creates the log. `by_default` says that the program named no engine.
+fn attach_log(
+    storage: &mut impl LogStorage,
+    identity: &Identity,
+    initial_members: &Membership,
+    group_setup: Option<&GroupSetup>,
+    by_default: bool,
+) -> Result<Recovered, StartError> {
+    let mut recovered = storage.attach(identity)?;
+    let is_only_member = initial_members.voters().len() == 1;
+    recovered.is_substitute |= is_only_member && group_setup.is_some_and(GroupSetup::is_substitute);
+    if by_default && recovered.outline == LogSummary::default() {
+        tracing::info!(
+            "no engine was named, so this new log is one of {}: {NAME_AN_ENGINE}",
+            identity.engine
+        );
+    }
+    Ok(recovered)
 }
 
 const NAME_AN_ENGINE: &str = "which engine that is depends on the features that the program and all its dependencies enable; name one \

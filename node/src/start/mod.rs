@@ -4,6 +4,7 @@ pub(crate) mod assembly;
 pub(crate) mod builder;
 pub(crate) mod change_engine;
 pub(crate) mod choice;
+mod damaged_snapshot;
 pub(crate) mod group_builder;
 pub(crate) mod host_builder;
 mod initial_state;

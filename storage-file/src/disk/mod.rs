@@ -63,6 +63,12 @@ pub trait Folder: Send + Sync + 'static {
         Ok(Volume::default())
     }
 
+    /// Returns whether [`path`](Self::path) names this directory in the operating system. Only then is the log scrubbed and its disk usage
+    /// measured, both without this trait. The default implementation returns `false`.
+    fn is_real(&self) -> bool {
+        false
+    }
+
     /// Returns a random number, for store IDs and checksum salts.
     fn random(&self) -> io::Result<u128>;
 }
@@ -304,6 +310,10 @@ impl Folder for RealFolder {
             number: number.map(|found| found.f_fsid),
             renumbers: RENUMBERING_FILE_SYSTEMS.contains(&kind),
         })
+    }
+
+    fn is_real(&self) -> bool {
+        true
     }
 
     fn random(&self) -> io::Result<u128> {

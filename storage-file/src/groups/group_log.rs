@@ -4,8 +4,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use consensus_api::health::Findings;
 use consensus_api::{
-    Batch, DiskSpace, Identity, LogStorage, Recovered, SnapshotStorage, StorageError, WriteSeq,
+    Batch, DiskSpace, Identity, LogStorage, Recovered, Repair, SnapshotStorage, StorageError, WriteSeq,
 };
 
 use super::shared_log::{Progress, SharedLog, Waiter};
@@ -75,6 +76,14 @@ impl LogStorage for GroupLog {
 
     fn room(&self) -> DiskSpace {
         self.shared.disk_space()
+    }
+
+    fn check_health(&self, findings: &mut Findings) {
+        self.shared.log.resources.shared.check_health(self.id, findings);
+    }
+
+    fn needed_repair(&self) -> Repair {
+        self.shared.log.resources.shared.damage.needed_repair(self.id)
     }
 
     fn reader(&self) -> FileReader {

@@ -20,8 +20,6 @@ use futures::channel::oneshot;
 
 pub use self::group_log::GroupLog;
 use self::shared_log::{Progress, SharedLog, Waiter};
-#[cfg(feature = "tool")]
-pub(crate) use self::snapshots::directory_name;
 use crate::config::FileLogConfig;
 use crate::disk::Folder;
 use crate::format::identity;

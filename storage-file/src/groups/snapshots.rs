@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use async_trait::async_trait;
 use consensus_api::{
-    GroupId, IncomingSnapshot, SnapshotMark, SnapshotReader, SnapshotStorage, SnapshotWriter, StorageError,
-    StoreId,
+    GroupId, IncomingSnapshot, Index, SnapshotMark, SnapshotReader, SnapshotStorage, SnapshotWriter,
+    StorageError, StoreId,
 };
 use futures::channel::oneshot;
 
@@ -17,7 +17,7 @@ use super::shared_log::SharedLog;
 use crate::disk::Folder;
 use crate::format::operation::LogId;
 use crate::mutex::lock;
-use crate::snapshots::{self, DIRECTORY, FileSnapshots, SnapshotDirectory};
+use crate::snapshots::{self, DIRECTORY, FileSnapshots, SnapshotDirectory, directory_name};
 
 /// The [`SnapshotStorage`] of a group other than 0.
 pub(super) struct GroupSnapshots {
@@ -43,10 +43,13 @@ impl SnapshotDirectories {
 
     /// Returns the snapshot storage for the directory of the log `id`.
     fn for_log(&self, id: LogId, store: StoreId) -> FileSnapshots {
-        let FileSnapshots { directory, io_thread, recycled, temporary_files_created } = &self.first;
+        let FileSnapshots { directory, shared, io_thread, recycled, temporary_files_created, .. } =
+            &self.first;
         let directory = SnapshotDirectory::new(directory.root.clone(), Some(directory_name(id, store)));
         FileSnapshots {
             directory,
+            log: id,
+            shared: shared.clone(),
             io_thread: io_thread.clone(),
             recycled: recycled.clone(),
             temporary_files_created: temporary_files_created.clone(),
@@ -72,6 +75,10 @@ impl GroupSnapshots {
 
 #[async_trait]
 impl SnapshotStorage for GroupSnapshots {
+    fn reports_damage(&self) -> bool {
+        true
+    }
+
     async fn begin(&self, mark: &SnapshotMark) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         self.files().begin(mark).await
     }
@@ -81,16 +88,13 @@ impl SnapshotStorage for GroupSnapshots {
     }
 
     async fn latest(&self) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {
-        if !lock(&self.directories.logs).contains(&self.id) {
+        // If the log records a snapshot, the directory has been lost, which `latest` reports as damage.
+        let has_directory = lock(&self.directories.logs).contains(&self.id);
+        if !has_directory && snapshots::logged_index(&self.directories.first.shared, self.id) == Index::ZERO {
             return Ok(None);
         }
         self.directories.for_log(self.id, self.store).latest().await
     }
-}
-
-/// Returns the name of the snapshot directory of the log `id`. `store` is the store ID of the data directory.
-pub(crate) fn directory_name(id: LogId, store: StoreId) -> String {
-    format!("{}-{}", id.group, id.store(store))
 }
 
 /// Returns the log that owns the snapshot directory `name`, or `None` if the directory does not belong to `store`.

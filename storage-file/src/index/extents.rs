@@ -234,6 +234,15 @@ impl Extents {
         old.map(|extent| u64::from(extent.bytes)).sum()
     }
 
+    /// Returns the highest live index in the segments older than `segment`.
+    pub(crate) fn highest_before(&self, segment: u64) -> Option<Index> {
+        self.by_first
+            .iter()
+            .rev()
+            .find(|extent| extent.segment.header.seq < segment)
+            .map(|extent| extent.last)
+    }
+
     /// Returns the approximate disk usage in bytes of all live entries.
     pub(crate) const fn bytes(&self) -> u64 {
         self.bytes

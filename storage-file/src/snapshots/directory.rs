@@ -2,12 +2,18 @@
 
 use std::sync::{Arc, OnceLock};
 
-use consensus_api::StorageError;
+use consensus_api::{StorageError, StoreId};
 
 use crate::disk::Folder;
+use crate::format::operation::LogId;
 
 /// Name of the snapshot directory within the data directory.
 pub(crate) const DIRECTORY: &str = "snapshots";
+
+/// Returns the name of the snapshot directory of the log `id`, for a group other than 0. `store` is the store ID of the data directory.
+pub(crate) fn directory_name(id: LogId, store: StoreId) -> String {
+    format!("{}-{}", id.group, id.store(store))
+}
 
 /// Lazily opened snapshot directory of one log.
 #[derive(Clone)]

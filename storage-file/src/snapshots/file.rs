@@ -185,6 +185,11 @@ impl FinishedFile {
     pub(crate) fn open(directory: &dyn Folder, name: &str) -> Result<Self, StorageError> {
         let path = directory.path().join(name);
         let file = directory.open(name).map_err(StorageError::io("cannot open", &path))?;
+        Self::new(file, path)
+    }
+
+    /// Verifies the header and the footer of `file`. `path` is only used in error messages.
+    pub(crate) fn new(file: Arc<dyn File>, path: PathBuf) -> Result<Self, StorageError> {
         let size = file.size().map_err(StorageError::io("cannot read", &path))?;
         let read = |at: u64, bytes: u64| {
             let mut into = vec![0; bytes as usize];
@@ -216,6 +221,11 @@ impl FinishedFile {
         self.len
     }
 
+    /// Returns the file offset of the block that holds the snapshot's byte `offset`.
+    pub(crate) const fn block_offset(&self, offset: u64) -> u64 {
+        self.start + offset / BLOCK_BYTES as u64 * (BLOCK_BYTES + BLOCK_HEADER_BYTES) as u64
+    }
+
     /// Reads up to `bytes_max` bytes at `offset`, but not beyond the end of their block.
     pub(crate) fn read_at(&self, offset: u64, bytes_max: usize) -> Result<Bytes, StorageError> {
         if offset >= self.len {
@@ -223,7 +233,7 @@ impl FinishedFile {
         }
         let number = offset / BLOCK_BYTES as u64;
         let block_start = number * BLOCK_BYTES as u64;
-        let at = self.start + number * (BLOCK_BYTES + BLOCK_HEADER_BYTES) as u64;
+        let at = self.block_offset(offset);
         let len = (self.len - block_start).min(BLOCK_BYTES as u64) as usize;
         let block = read_block(&*self.file, at, self.salt, number, len);
         let block = block.map_err(StorageError::io("cannot read", &self.path))?;
@@ -244,8 +254,7 @@ fn read_block(file: &dyn File, at: u64, salt: u64, number: u64, len: usize) -> i
 
 fn damaged(file: PathBuf, offset: u64, problem: &str) -> StorageError {
     let problem = format!(
-        "{problem}; copy the newest snapshot of another member, or remove this node from the cluster and add it again with \
-         an empty directory"
+        "{problem}; a node replaces this file by itself: from its state while it runs, or from another member when it starts"
     );
     StorageError::Corrupt { file, offset, problem }
 }

@@ -28,19 +28,23 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_api::mutation::mutated;
 use consensus_api::{
-    Identity, IncomingSnapshot, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, SnapshotReader, SnapshotStorage,
-    SnapshotWriter, StorageError, StoreId,
+    Identity, IncomingSnapshot, Index, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, SnapshotReader,
+    SnapshotStorage, SnapshotWriter, StorageError, StoreId,
 };
 
+use crate::damage::{Fault, Subject};
 use crate::disk::Folder;
 use crate::format::identity;
+use crate::format::operation::LogId;
 use crate::format::segment::UNFINISHED;
 use crate::io_thread::IoThread;
 use crate::mutex::lock;
+use crate::shared::Shared;
 use crate::snapshots::block_guard::BlockGuard;
 use crate::snapshots::directory::open_group_0_directory;
-pub(crate) use crate::snapshots::directory::{DIRECTORY, SnapshotDirectory};
-use crate::snapshots::file::{FinishedFile, UnfinishedFile};
+pub(crate) use crate::snapshots::directory::{DIRECTORY, SnapshotDirectory, directory_name};
+pub(crate) use crate::snapshots::file::FinishedFile;
+use crate::snapshots::file::UnfinishedFile;
 use crate::write::recycled::Recycled;
 
 /// File name suffix of a snapshot that is being received from another node.
@@ -49,6 +53,9 @@ const PARTIAL: &str = ".part";
 /// The [`SnapshotStorage`] of a [`FileLog`](crate::FileLog).
 pub struct FileSnapshots {
     pub(crate) directory: SnapshotDirectory,
+    /// The log that the snapshots belong to.
+    pub(crate) log: LogId,
+    pub(crate) shared: Arc<Shared>,
     pub(crate) io_thread: IoThread,
     pub(crate) recycled: Arc<Recycled>,
     /// Counter that gives temporary files unique names. Shared by all handles of a log.
@@ -65,7 +72,7 @@ impl FileSnapshots {
         let unfinished = self.io_thread.run(move || make(directory.open()?)).await?;
         let len = unfinished.file.as_ref().map_or(0, UnfinishedFile::len);
         let unfinished = DropOnIoThread::new(Mutex::new(unfinished), &self.io_thread);
-        Ok(Box::new(FileSnapshotWriter { unfinished, len }))
+        Ok(Box::new(FileSnapshotWriter { unfinished, len, log: self.log, shared: self.shared.clone() }))
     }
 }
 
@@ -77,11 +84,11 @@ impl fmt::Debug for FileSnapshots {
     }
 }
 
-fn file_name(index: u64) -> String {
+pub(crate) fn file_name(index: u64) -> String {
     format!("{index:016x}.snap")
 }
 
-fn index_of(name: &str) -> Option<u64> {
+pub(crate) fn index_of(name: &str) -> Option<u64> {
     u64::from_str_radix(name.strip_suffix(".snap")?, 16).ok()
 }
 
@@ -168,8 +175,8 @@ pub(crate) fn store_of(parent: &dyn Folder) -> Result<Option<StoreId>, StorageEr
 
 /// Reads and verifies the newest snapshot. Returns its last log index, or 0 if there is no snapshot.
 #[cfg(feature = "tool")]
-pub(crate) fn verify(directory: &SnapshotDirectory) -> Result<consensus_api::Index, StorageError> {
-    let Some(file) = newest_file(&*directory.open()?)? else { return Ok(consensus_api::Index::ZERO) };
+pub(crate) fn verify(directory: &SnapshotDirectory) -> Result<Index, StorageError> {
+    let Some(file) = newest_file(&*directory.open()?)? else { return Ok(Index::ZERO) };
     let mut read = 0;
     while read < file.len() {
         read += file.read_at(read, usize::MAX)?.len() as u64;
@@ -179,6 +186,10 @@ pub(crate) fn verify(directory: &SnapshotDirectory) -> Result<consensus_api::Ind
 
 #[async_trait]
 impl SnapshotStorage for FileSnapshots {
+    fn reports_damage(&self) -> bool {
+        true
+    }
+
     async fn begin(&self, mark: &SnapshotMark) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         let number = self.temporary_files_created.fetch_add(1, Ordering::Relaxed);
         let temporary_name = format!("{:016x}.{number}{UNFINISHED}", mark.index.0);
@@ -215,14 +226,10 @@ impl SnapshotStorage for FileSnapshots {
     }
 
     async fn latest(&self) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {
-        let directory = self.directory.clone();
-        let opened = self.io_thread.run(move || {
-            let directory = directory.open()?;
-            let Some(file) = newest_file(&*directory)? else { return Ok(None) };
-            let path = directory.path().join(file_name(file.mark().index.0));
-            let guard = BlockGuard::acquire(&path).map_err(StorageError::io("cannot open", &path))?;
-            Ok(Some(GuardedFile { finished: file, _guard: guard }))
-        });
+        let (directory, log, shared) = (self.directory.clone(), self.log, self.shared.clone());
+        let opened = self
+            .io_thread
+            .run(move || GuardedFile::open_newest(Owner { directory: directory.open()?, log, shared }));
         let opened = opened.await?;
         Ok(opened.map(|file| {
             Box::new(FileSnapshotReader { file: DropOnIoThread::new(file, &self.io_thread) }) as Box<_>
@@ -338,6 +345,8 @@ impl<T: Send + Sync + 'static> Drop for DropOnIoThread<T> {
 struct FileSnapshotWriter {
     unfinished: DropOnIoThread<Mutex<UnfinishedSnapshot>>,
     len: u64,
+    log: LogId,
+    shared: Arc<Shared>,
 }
 
 #[async_trait]
@@ -357,16 +366,79 @@ impl SnapshotWriter for FileSnapshotWriter {
     }
 
     async fn finish(self: Box<Self>) -> Result<(), StorageError> {
-        let unfinished = Arc::clone(&self.unfinished);
-        self.unfinished.io_thread.run(move || lock(&unfinished).finish()).await
+        let (unfinished, log, shared) = (Arc::clone(&self.unfinished), self.log, self.shared.clone());
+        let finish = move || {
+            let mut unfinished = lock(&unfinished);
+            unfinished.finish()?;
+            let older = Subject::Snapshot(log, Index::ZERO)..Subject::Snapshot(log, unfinished.mark.index);
+            shared.damage.clear(|subject| older.contains(&subject));
+            Ok(())
+        };
+        self.unfinished.io_thread.run(finish).await
+    }
+}
+
+/// Returns the index of the snapshot that `log` records, or 0.
+pub(crate) fn logged_index(shared: &Shared, log: LogId) -> Index {
+    shared.logs().get(log).map_or(Index::ZERO, |log| log.summary.snapshot_index())
+}
+
+/// The log that an open snapshot belongs to.
+struct Owner {
+    directory: Arc<dyn Folder>,
+    log: LogId,
+    shared: Arc<Shared>,
+}
+
+impl Owner {
+    /// Records the damage that `error` proves at `offset` of the snapshot at `index`, unless a newer snapshot has replaced that snapshot.
+    fn report(&self, index: Index, error: &StorageError, offset: u64) {
+        let Some(fault) = Fault::of(error, offset) else { return };
+        if finished_indices(&*self.directory).is_ok_and(|indices| indices.last() <= Some(&index.0)) {
+            self.record(index, fault);
+        }
+    }
+
+    fn record(&self, index: Index, fault: Fault) {
+        self.shared.damage.record(Subject::Snapshot(self.log, index), fault);
+        self.shared.wake();
     }
 }
 
 /// A finished snapshot that is open for reading.
 struct GuardedFile {
     finished: FinishedFile,
+    owner: Owner,
     /// Keeps the file from being truncated after a newer snapshot replaces it.
     _guard: Option<BlockGuard>,
+}
+
+impl GuardedFile {
+    /// Opens the newest snapshot. Records damage if its header or footer is invalid, or if the log records a newer snapshot.
+    fn open_newest(owner: Owner) -> Result<Option<Self>, StorageError> {
+        let (directory, logged) = (&*owner.directory, logged_index(&owner.shared, owner.log));
+        let indices =
+            finished_indices(directory).map_err(StorageError::io("cannot list", directory.path()))?;
+        let newest = indices.last().copied().map(Index);
+        if newest.unwrap_or_default() < logged {
+            let file = directory.path().join(file_name(logged.0));
+            owner.record(logged, Fault { file, offset: 0, problem: "the file is missing".to_owned() });
+        }
+        let Some(index) = newest else { return Ok(None) };
+        let name = file_name(index.0);
+        let finished =
+            FinishedFile::open(directory, &name).inspect_err(|error| owner.report(index, error, 0))?;
+        let path = directory.path().join(name);
+        let guard = BlockGuard::acquire(&path).map_err(StorageError::io("cannot open", &path))?;
+        Ok(Some(Self { finished, owner, _guard: guard }))
+    }
+
+    fn read_at(&self, offset: u64, bytes_max: usize) -> Result<Bytes, StorageError> {
+        let Self { finished, owner, .. } = self;
+        let report =
+            |error: &StorageError| owner.report(finished.mark().index, error, finished.block_offset(offset));
+        finished.read_at(offset, bytes_max).inspect_err(report)
+    }
 }
 
 struct FileSnapshotReader {
@@ -385,6 +457,6 @@ impl SnapshotReader for FileSnapshotReader {
 
     async fn read_at(&self, offset: u64, bytes_max: usize) -> Result<Bytes, StorageError> {
         let file = Arc::clone(&self.file);
-        self.file.io_thread.run(move || file.finished.read_at(offset, bytes_max)).await
+        self.file.io_thread.run(move || file.read_at(offset, bytes_max)).await
     }
 }

@@ -134,6 +134,7 @@ impl WriterCell {
         // Alternate between submitted batches and entries that are copied forward, so that neither starves.
         let mut has_copied = false;
         loop {
+            writer.evict_damaged()?;
             let copies_first = !has_copied && writer.group().is_done() && writer.copy_forward()?;
             has_copied = copies_first || !self.queue.refill(writer.group());
             if has_copied && !copies_first && !writer.copy_forward()? {

@@ -27,6 +27,7 @@ mod regressions;
 mod removal;
 mod restarts;
 mod reuse;
+mod scrub;
 mod smb;
 mod snapshots;
 mod submit_and_wait;

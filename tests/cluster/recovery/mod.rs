@@ -5,5 +5,6 @@ pub(crate) mod backups;
 mod engine_change;
 pub(crate) mod identity;
 pub(crate) mod initial_states;
+pub(crate) mod scrub;
 pub(crate) mod snapshot_transfer;
 pub(crate) mod unsafe_recovery;

@@ -14,7 +14,7 @@ use tests::{stop, wait_while};
 use super::jobs::{Command, DiskJobs, DiskNode, Site, add_once, numbers, open_session};
 
 /// Adds each number exactly once, in an entry of its own.
-pub(super) async fn add_all(node: &DiskNode, numbers: std::ops::Range<u64>) {
+pub(crate) async fn add_all(node: &DiskNode, numbers: std::ops::Range<u64>) {
     let session = open_session(node).await;
     for number in numbers {
         add_once(node, session, number, number).await;

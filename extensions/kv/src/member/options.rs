@@ -10,7 +10,7 @@ use quorate::config::{FileLogConfig, LeaderPlacement, RecoveryMode};
 use crate::member::client_port::ClientSecrets;
 use crate::protocol::limits::Limits;
 use crate::server::passwords::PasswordOptions;
-use crate::units::{milliseconds, name};
+use crate::units::{bytes, milliseconds, name, seconds};
 
 /// The engines that are compiled in.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -61,6 +61,12 @@ pub(crate) struct MemberOptions {
     /// used again. Not for a backup if the member has run since: the backup lacks its later votes and acknowledgements.
     #[arg(long, alias = "moved", conflicts_with = "rejoin_if_damaged")]
     pub accept_moved_data: bool,
+    /// The bytes per second that the scrub reads to find damage in the log and the snapshot. 0 disables the scrub.
+    #[arg(long, default_value = "8MiB", value_name = "BYTES", value_parser = bytes)]
+    pub scrub_rate: usize,
+    /// The pause between 2 passes of the scrub, in seconds or with a unit.
+    #[arg(long, default_value = "6h", value_name = "TIME", value_parser = scrub_interval)]
+    pub scrub_interval: u64,
     #[command(flatten)]
     pub passwords: PasswordOptions,
     #[command(flatten)]
@@ -79,7 +85,10 @@ impl MemberOptions {
             (_, true) => RecoveryMode::AcceptMoved,
             _ => RecoveryMode::Strict,
         };
-        FileLogConfig::default().confirmed(confirmed)
+        FileLogConfig::default()
+            .confirmed(confirmed)
+            .scrub_bytes_per_second(self.scrub_rate as u64)
+            .scrub_interval(Duration::from_secs(self.scrub_interval))
     }
 
     /// Returns the configuration of the node. The request deadline is longer than an election.
@@ -101,4 +110,8 @@ impl MemberOptions {
 
 fn election_timeout(text: &str) -> Result<u64, String> {
     milliseconds(text, 400..=600_000)
+}
+
+fn scrub_interval(text: &str) -> Result<u64, String> {
+    seconds(text, 1..=31_536_000)
 }

@@ -13,6 +13,7 @@ mod credentials;
 mod differential;
 mod discovery;
 mod disk_after_kill;
+mod disk_health;
 #[cfg(feature = "tls")]
 mod encryption;
 mod exactly_once;

@@ -101,7 +101,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Installs a snapshot from a peer, which replaces all entries up to its index.
     #[cold]
-    fn install_snapshot(&mut self, mark: SnapshotMark) {
+    pub(crate) fn install_snapshot(&mut self, mark: SnapshotMark) {
         self.members.record_membership(self.cx.now, mark.index, mark.membership.clone());
         // The snapshot may contain proposals of its generation or an earlier generation. Those never appear as entries.
         self.requests.proposals.end_covered_by_snapshot(mark.generation);

@@ -45,6 +45,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.apply.queue.is_idle()
             && self.apply.queue.applied() == self.log.commit
             && self.apply.waiters.is_empty()
+            && !self.apply.repairs.is_pending()
     }
 
     /// Returns whether an agreement on a new cluster version is pending.

@@ -52,6 +52,10 @@ impl Writer {
             (self.cleaning.is_planned, self.cleaning.planned_when_full) = (true, when_full);
             self.plan_cleaning(when_full.is_some());
         }
+        // Reading a damaged entry would fail the log. The groups compact their entries in the damaged segments instead.
+        if self.shared.damage.newest_segment().is_some() {
+            self.cleaning.logs.clear();
+        }
         if self.cleaning.logs.is_empty() {
             return Ok(false);
         }

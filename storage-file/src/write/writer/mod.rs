@@ -2,6 +2,7 @@
 
 mod cleaning;
 mod end_marker;
+mod eviction;
 mod rotation;
 mod start;
 
@@ -47,6 +48,9 @@ const NEARLY_FULL_DIVISOR: u64 = 4;
 /// younger than this interval may go undetected.
 const COPY_GUARD_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The segments on disk, oldest first.
+pub(crate) type Segments = Arc<Mutex<VecDeque<Arc<Segment>>>>;
+
 /// Appends batches to the current segment, and rotates, extends and removes segments.
 pub(crate) struct Writer {
     directory: Arc<dyn Folder>,
@@ -65,7 +69,7 @@ pub(crate) struct Writer {
     /// Sequence number of the last submitted batch that was written.
     last_written: WriteSeq,
     /// Segments on disk, oldest first. The last element is the current segment.
-    segments: Arc<Mutex<VecDeque<Arc<Segment>>>>,
+    segments: Segments,
     segment: Arc<Segment>,
     file: Arc<dyn File>,
     /// Durable length of the current segment's file in bytes. Nothing is written beyond this length.
@@ -197,15 +201,21 @@ impl Writer {
         if self.fits(bytes) {
             return Ok(true);
         }
-        if !self.is_fresh && self.spare.is_ready() {
-            if !self.sync()? {
-                return Ok(false);
-            }
-            if let Some(file) = self.spare.take()? {
-                self.rotate(file, self.next_batch - 1)?;
-            }
+        if !self.is_fresh && self.spare.is_ready() && !self.rotate_to_spare()? {
+            return Ok(false);
         }
         Ok(self.fits(bytes) || self.extend(bytes)?)
+    }
+
+    /// Syncs the current segment, and continues in the spare if it is ready. Returns `false` if the disk is full.
+    fn rotate_to_spare(&mut self) -> Result<bool, StorageError> {
+        if !self.sync()? {
+            return Ok(false);
+        }
+        if let Some(file) = self.spare.take()? {
+            self.rotate(file, self.next_batch - 1)?;
+        }
+        Ok(true)
     }
 
     /// Returns the bytes of a segment that entries must leave free for hard state and compactions.
@@ -348,6 +358,7 @@ impl Writer {
         }
         synced.map_err(StorageError::io("cannot sync", &self.segment.path))?;
         self.durable_batch = self.next_batch - 1;
+        self.shared.set_synced_position(self.segment.header.seq, self.end);
         self.unmarked_since = Some(Instant::now());
         self.after_sync();
         Ok(true)
@@ -366,6 +377,10 @@ impl Writer {
         self.sync()?;
         self.renew_copy_guard();
         Ok(())
+    }
+
+    pub(crate) fn segments(&self) -> Segments {
+        self.segments.clone()
     }
 
     pub(crate) fn directory_path(&self) -> &Path {

@@ -218,6 +218,9 @@ impl Writer {
         // Busy groups compact together, which frees all segments at once. Every file that is not recycled has to be zero-filled again.
         let pool_files_max =
             RECYCLED_MAX.max(if self.shared.logs().is_shared() { self.shared_segments_max } else { 0 });
+        self.shared.set_oldest_needed_segment(oldest_needed);
+        // The blocks of a damaged segment may be bad, so its file is not recycled.
+        let pool_files_max = if self.shared.damage.newest_segment().is_some() { 0 } else { pool_files_max };
         self.background.post(move || {
             let front = || lock(&segments).front().filter(|oldest| oldest.header.seq < oldest_needed).cloned();
             while let Some(segment) = front() {

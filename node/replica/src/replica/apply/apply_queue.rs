@@ -227,6 +227,12 @@ impl ApplyQueue {
         self.restoring = self.restoring.filter(|upto| *upto > index);
     }
 
+    /// Dispatches nothing until a snapshot at `least` or later is restored, because the state machine lacks the state of the newest
+    /// snapshot.
+    pub(crate) const fn await_restore(&mut self, least: Index) {
+        (self.applied, self.restoring) = (Index::ZERO, Some(least));
+    }
+
     /// Skips the entries up to `index`, which a snapshot replaces.
     pub(crate) fn skip_to(&mut self, index: Index) {
         self.first_snapshot = FirstSnapshot::Unneeded;

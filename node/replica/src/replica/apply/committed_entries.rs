@@ -27,6 +27,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Dispatches committed entries to the state machine, within the byte budgets. An entry must be durable on this node, unless
     /// `apply_ahead_bytes_max` allows running ahead.
     pub(crate) fn apply_committed(&mut self) {
+        if self.apply.repairs.has_work() {
+            self.advance_repairs();
+        }
+        if self.transfers.fetch.is_some() {
+            return self.request_state();
+        }
         let durable = self.log.durable_commit();
         self.apply.queue.mark_durable_upto(durable);
         while self.apply.queue.next() <= self.log.commit && self.apply.queue.has_capacity() {
@@ -67,6 +73,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.requests.mark_dispatched_before(self.apply.queue.next());
         // A node that waits to be added does not know the membership that a snapshot has to record.
         let is_due = self.apply.queue.is_snapshot_due() && !self.engine.membership().voters().is_empty();
+        // A damaged snapshot is never replaced at its own index.
+        let is_due = is_due && !self.apply.repairs.is_damaged(self.apply.queue.next().prev());
         // A snapshot must not contain entries that are not durable in this node's log.
         if is_due && self.apply.queue.next() <= durable.next() && self.apply.queue.begin_snapshot_if_due() {
             self.out.apply.push(ApplyWork::Snapshot);
@@ -110,7 +118,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.cx.now = now;
         let entries = match entries {
             Ok(entries) => entries,
-            Err(error) => return self.stop(format!("the log cannot be read: {error}")),
+            Err(error) => return self.load_failed(load, &error),
         };
         match load.purpose {
             LoadPurpose::Peer(to) => {
@@ -156,6 +164,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub fn snapshot_taken(&mut self, now: Time, mark: Result<SnapshotMark, String>) {
         self.cx.now = now;
         self.apply.queue.end_snapshot();
+        self.apply.repairs.end_snapshot(now, mark.is_err());
         self.cx.warnings.clear_snapshot_failure();
         if self.is_saving_initial_state() {
             return self.initial_state_saved(mark.map(|mark| mark.index));
@@ -179,7 +188,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// previous snapshot once no member needs its entries.
     #[cold]
     pub(crate) fn trim_log(&mut self, new: Option<SnapshotMark>) {
-        let Apply { queue, retention, .. } = &mut self.apply;
+        let Apply { queue, retention, repairs, .. } = &mut self.apply;
         // On a full disk, freeing space has priority.
         let needed = if self.log.disk_space.is_full() {
             NO_INDEX
@@ -188,7 +197,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         };
         let is_free = |mark: &mut SnapshotMark| needed > mark.index;
         let Some(mark) = new.or_else(|| retention.retained_behind.take_if(is_free)) else { return };
-        let keep_from = queue.keep_from(mark.index, needed);
+        let keep_from = queue.keep_from(mark.index, needed).max(repairs.keep_from_min());
         retention.retained_behind = (needed <= mark.index).then(|| mark.clone());
         self.step(Event::SnapshotTaken { mark, keep_from });
     }

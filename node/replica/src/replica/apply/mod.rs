@@ -3,6 +3,7 @@
 pub(crate) mod apply_queue;
 pub(crate) mod committed_entries;
 pub(crate) mod log_offsets;
+pub(crate) mod repair;
 pub(crate) mod retention;
 pub(crate) mod snapshots;
 
@@ -11,6 +12,7 @@ use std::sync::Arc;
 use consensus_api::Index;
 
 use self::apply_queue::ApplyQueue;
+use self::repair::Repairs;
 use self::retention::LogRetention;
 use self::snapshots::SnapshotWaiters;
 use crate::config::NodeConfig;
@@ -22,6 +24,7 @@ pub(crate) struct Apply {
     /// The last index of the newest snapshot.
     pub(crate) snapshot: Index,
     pub(crate) waiters: SnapshotWaiters,
+    pub(crate) repairs: Repairs,
     pub(crate) retention: LogRetention,
 }
 
@@ -31,6 +34,7 @@ impl Apply {
             queue: ApplyQueue::new(config, restored),
             snapshot: restored,
             waiters: SnapshotWaiters::default(),
+            repairs: Repairs::default(),
             // On a slow link, a frame of entries may take as long as a snapshot chunk.
             retention: LogRetention::new(config.election_timeout_min * 32),
         }

@@ -27,6 +27,8 @@ impl Apply {
         let upto = self.queue.next().prev();
         let reason = if !is_member || upto == Index::ZERO {
             NOTHING_APPLIED
+        } else if self.repairs.is_damaged(upto) {
+            "this node's snapshot is damaged, and is being replaced; ask again later, or ask another member"
         } else if self.waiters.0.len() >= REQUESTS_MAX {
             "too many snapshot requests are pending; ask again later"
         } else {

@@ -249,7 +249,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
 /// Returns the body of a *time tick*, an entry that only advances log time. It closes a session that never existed, so release 0.1.0 also
 /// removes expired sessions when it applies the entry.
-fn time_tick() -> Bytes {
+pub(super) fn time_tick() -> Bytes {
     let mut body = BytesMut::new();
     // The command is small, so this cannot fail.
     let _ = Commands::push_in_session(&mut body, &NO_SESSION, &[]);

@@ -41,11 +41,17 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         best.map(|peer| peer.peer)
     }
 
-    /// Handles a leader's request to send this node's newest snapshot to `to`, if the snapshot reaches index `least`.
+    /// Handles a leader's request to send this node's newest snapshot to `to`, if the snapshot reaches index `least`. A peer that has
+    /// lost its state makes the same request for itself.
     pub(crate) fn snapshot_delegated(&mut self, leader: NodeId, to: NodeId, least: Index) {
-        let is_up_to_date = self.apply.snapshot >= least && self.apply.snapshot > Index::ZERO;
+        let snapshot = self.apply.snapshot;
+        let is_up_to_date = snapshot >= least && snapshot > Index::ZERO;
         let is_peer = to != self.cx.identity.node && self.engine.membership().contains(to);
-        self.transfers.send_for(leader, to, is_up_to_date && is_peer, &mut self.cx);
+        if to == leader && is_peer && !is_up_to_date && self.apply.queue.applied() >= least {
+            self.apply.repairs.want_for_peer();
+        }
+        let can_send = is_up_to_date && is_peer && !self.apply.repairs.is_damaged(snapshot);
+        self.transfers.send_for(leader, to, can_send, &mut self.cx);
     }
 
     /// Reports the result of an [`Action::ReadChunk`](crate::Action::ReadChunk).
@@ -75,7 +81,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub fn snapshot_received(&mut self, now: Time, from: NodeId, mark: SnapshotMark, total: u64) {
         self.cx.now = now;
         let index = mark.index;
-        self.step(Event::SnapshotReceived { from, mark });
+        self.step(Event::SnapshotReceived { from, mark: mark.clone() });
+        self.end_fetch(mark);
         self.chunk_written(from, index, total);
     }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod delegation;
 mod events;
+mod fetch;
 pub(crate) mod sending;
 
 use std::time::Duration;
@@ -9,6 +10,7 @@ use std::time::Duration;
 use consensus_api::{Index, NodeId, StoreId, WriteSeq};
 
 use self::delegation::Delegations;
+use self::fetch::Fetch;
 use self::sending::{Ended, Transfers};
 use crate::message::peer_message::{PeerMessage, TransferProgress};
 use crate::replica::context::Context;
@@ -19,6 +21,8 @@ use crate::replica::outputs::{Action, Chunk, ChunkRead, ChunkWrite};
 pub(crate) struct SnapshotTransfers {
     pub(crate) sending: Transfers,
     pub(crate) delegations: Delegations,
+    /// Set while the state machine waits for a snapshot from a peer.
+    pub(crate) fetch: Option<Box<Fetch>>,
     origin_write: Option<Box<OriginWrite>>,
 }
 
@@ -35,6 +39,7 @@ impl SnapshotTransfers {
         Self {
             sending: Transfers::new(retry_after * 2),
             delegations: Delegations::new(retry_after * 4),
+            fetch: None,
             origin_write: None,
         }
     }
@@ -64,8 +69,8 @@ impl SnapshotTransfers {
         cx: &mut Context,
     ) {
         let (index, total) = (chunk.mark.index, chunk.total);
-        if index <= commit {
-            // This node already has the entries. The acknowledgement ends the transfer.
+        if !self.fetch.as_mut().map_or(index > commit, |fetch| fetch.accept_chunk(index, cx)) {
+            // This node already has the entries, or needs a newer snapshot. The acknowledgement ends the transfer.
             cx.send(from, PeerMessage::ChunkAck { index, offset: total });
         } else if chunk.bytes.is_empty() || chunk.offset >= total {
             cx.warn(format!("node {from} sent an invalid snapshot chunk; it was dropped"));

@@ -1,0 +1,132 @@
+//! Damaged files of hosts, of states on disk, and of a node in quarantine.
+
+use std::fs;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use futures::future::join_all;
+use quorate::config::{FileLogConfig, RecoveryMode};
+use quorate::engine::Engine;
+use quorate::host::SharedFileLog;
+use quorate::local::LocalNetwork;
+use quorate::{FileLog, Host, Node, NodeConfig};
+use tests::sum::Sum;
+use tests::{stop, wait_while};
+
+use crate::harness::ledger::short_segments;
+use crate::services::disk::add_all;
+use crate::services::jobs::{Site, numbers};
+
+const IDS: [u64; 3] = [1, 2, 3];
+
+/// Returns the files up to 2 levels below `directory` that have `extension`, in ascending order.
+fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
+    let list = |path: &Path| fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path());
+    let paths = list(directory).flat_map(|path| list(&path).chain([path]).collect::<Vec<_>>());
+    let mut paths: Vec<_> = paths.filter(|path| path.extension().is_some_and(|it| it == extension)).collect();
+    paths.sort();
+    paths
+}
+
+fn flip(file: &Path, offset: u64) {
+    let (file, mut byte) = (fs::File::options().read(true).write(true).open(file).unwrap(), [0]);
+    file.read_exact_at(&mut byte, offset).unwrap();
+    file.write_all_at(&[!byte[0]], offset).unwrap();
+}
+
+/// Damages the last block of the first snapshot in the data directory `directory`. Returns the snapshot's file.
+fn damage_snapshot(directory: &Path) -> PathBuf {
+    let file = files(&directory.join("snapshots"), "snap").remove(0);
+    flip(&file, fs::metadata(&file).unwrap().len() - 25);
+    file
+}
+
+/// Reads the sum. Retries, because an election or a repair can be slow on a loaded machine.
+async fn read_sum(node: &Node<Sum>) -> u64 {
+    loop {
+        if let Ok(sum) = node.read(|sum| sum.0).await {
+            return sum;
+        }
+    }
+}
+
+pub(crate) async fn damaged_files_of_idle_groups_are_replaced<E: Engine>() {
+    let (root, network) = (tempfile::tempdir().unwrap(), LocalNetwork::new());
+    let directory = |id: u64| root.path().join(id.to_string());
+    let start = |id, config: FileLogConfig| {
+        let logs = SharedFileLog::open_with_config(directory(id), config).unwrap();
+        let host = Host::builder("shop", id).storage(logs).transport(network.transport(id)).engine::<E>();
+        let host: Host<E> =
+            host.group_config(NodeConfig::default().heartbeat(Duration::from_millis(20))).start().unwrap();
+        let groups = [1, 2].map(|group| host.group(group, IDS, Sum(0)).start().unwrap());
+        (host, groups)
+    };
+    let [(host, groups), others @ ..] =
+        IDS.map(|id| start(id, short_segments().scrub_interval(Duration::from_millis(50))));
+    for group in &groups {
+        read_sum(group).await;
+        group.propose(5).await.unwrap();
+        group.take_snapshot().await.unwrap();
+    }
+    wait_while(|| E::CAPABILITIES.leader && (host.resting(1).is_none() || host.resting(2).is_none())).await;
+    let snapshot = damage_snapshot(&directory(1));
+    wait_while(|| snapshot.exists()).await;
+    let segment = files(&directory(1), "wal").remove(0);
+    flip(&segment, 4096 + 4);
+    wait_while(|| segment.exists()).await;
+    host.shutdown().await;
+    drop((host, groups));
+
+    let snapshot = damage_snapshot(&directory(1));
+    let (host, groups) = start(1, short_segments());
+    assert_eq!(join_all(groups.iter().map(read_sum)).await, [5, 5]);
+    assert!(!snapshot.exists());
+    join_all(others.iter().map(|(host, _)| host).chain([&host]).map(Host::shutdown)).await;
+}
+
+pub(crate) async fn damaged_checkpoint_at_start_is_replaced_from_database<E: Engine>() {
+    let site = Site::new(&[1]);
+    let node = site.start::<E>(1).await;
+    add_all(&node, 0..10).await;
+    node.take_snapshot().await.unwrap();
+    node.shutdown().await;
+    let checkpoint = damage_snapshot(&site.root.path().join("log-1"));
+    let node = site.start::<E>(1).await;
+    assert!(numbers(&node).await.into_iter().eq(0..10));
+    wait_while(|| checkpoint.exists()).await;
+    node.shutdown().await;
+}
+
+pub(crate) async fn damaged_checkpoint_without_database_comes_from_peer<E: Engine>() {
+    let site = Site::new(&IDS);
+    let mut nodes = site.start_all::<E>().await;
+    add_all(&nodes[2], 0..10).await;
+    nodes[2].take_snapshot().await.unwrap();
+    stop(nodes.pop()).await;
+    damage_snapshot(&site.root.path().join("log-3"));
+    fs::remove_dir_all(site.state_directory(3)).unwrap();
+    nodes.push(site.start::<E>(3).await);
+    assert!(numbers(&nodes[2]).await.into_iter().eq(0..10));
+    stop(nodes).await;
+}
+
+pub(crate) async fn node_with_damaged_log_and_snapshot_rejoins<E: Engine>() {
+    let (root, network) = (tempfile::tempdir().unwrap(), LocalNetwork::new());
+    let start = |id: u64| {
+        let config = short_segments().confirmed(RecoveryMode::Quarantine);
+        let log = FileLog::open_with_config(root.path().join(id.to_string()), config).unwrap();
+        let node = Node::builder("shop", id, IDS, Sum(0)).storage(log).transport(network.transport(id));
+        node.engine::<E>().start().unwrap()
+    };
+    let [damaged, others @ ..] = IDS.map(start);
+    read_sum(&damaged).await;
+    damaged.propose(5).await.unwrap();
+    damaged.take_snapshot().await.unwrap();
+    damaged.shutdown().await;
+    damage_snapshot(&root.path().join("1"));
+    flip(&files(&root.path().join("1"), "wal")[0], 4096 + 4);
+    let node = start(1);
+    assert_eq!(read_sum(&node).await, 5);
+    stop(others.into_iter().chain([node])).await;
+}
