@@ -6,4 +6,4 @@ pub use client::{AdminClient, GroupStatus};
 #[doc(inline)]
 pub use consensus_api::{Membership, MembershipError};
 #[doc(inline)]
-pub use node::{AdminRequest, NewCluster, UnsafeRecovery, change_engine};
+pub use node::{AdminRequest, EngineKind, NewCluster, UnsafeRecovery, change_engine};

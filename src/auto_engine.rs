@@ -63,7 +63,7 @@ fn warn_if_ambiguous() {
     if ENABLED.len() > 1 {
         WARNING.call_once(|| {
             let default = DefaultEngine::NAME;
-            tracing::warn!("this build has several engines, and a new log gets {default} by default; name the engine with `.engine::<E>()`");
+            tracing::warn!("this build has several engines, and a new log gets {default} by default; select the engine explicitly, the same on all members");
         });
     }
 }

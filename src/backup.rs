@@ -4,4 +4,4 @@
 #[doc(inline)]
 pub use client::{BackupUpload, RestoreListener};
 #[doc(inline)]
-pub use node::{BackupError, BackupInfo, restore_backup, write_backup};
+pub use node::{BackupError, BackupInfo, OpenBackup, restore_backup, write_backup};

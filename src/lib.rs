@@ -172,6 +172,8 @@ pub mod health;
 pub mod host;
 pub mod local;
 pub mod machine;
+#[cfg(all(feature = "__engine", feature = "file"))]
+pub mod offline;
 pub mod outbox;
 pub mod runtime;
 pub mod storage;

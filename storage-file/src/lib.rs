@@ -102,8 +102,8 @@
 //!
 //! # The tool
 //!
-//! The feature `tool` adds `quorate-log`, which verifies, inspects and exports the log of a stopped node:
-//! `cargo run -p quorate-storage-file --features tool --bin quorate-log -- --help`. The tool opens nothing for writing, so it also works
+//! The feature `tool` adds `quorate-log`, which verifies, inspects, exports and repairs the log of a stopped node:
+//! `cargo run -p quorate-storage-file --features tool --bin quorate-log -- --help`. Only a repair writes, so the rest also works
 //! on a disk that was remounted read-only.
 //!
 //! # Source layout
@@ -120,7 +120,7 @@
 //! * `snapshots`: snapshot files.
 //! * `scrub`: verifies the files in the background, and measures the disk usage.
 //! * `startup`: validates the directory, applies the recovery mode, and starts the writer.
-//! * `log`, `groups`, `inspect`, `tool`: the public interfaces.
+//! * `log`, `groups`, `stopped`, `inspect`, `tool`: the public interfaces.
 
 mod compat;
 mod config;
@@ -147,6 +147,7 @@ mod shared;
 pub mod simulated;
 mod snapshots;
 mod startup;
+mod stopped;
 #[cfg(feature = "tool")]
 pub mod tool;
 mod write;
@@ -160,3 +161,4 @@ pub use log::FileLog;
 pub use owner::log_owner;
 pub use reader::FileReader;
 pub use snapshots::FileSnapshots;
+pub use stopped::StoppedLog;

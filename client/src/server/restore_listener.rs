@@ -127,7 +127,7 @@ impl RestoreListener {
         let address = incoming.local_addr();
         if access.is_open_to(Permission::Administer) && !incoming.is_local() {
             tracing::warn!(
-                "operators need neither secret nor certificate at {incoming}: any client that reaches it can give this node its state; set one with `ClientAccess`"
+                "operators need neither secret nor certificate at {incoming}: any client that reaches it can give this node its state; give the service a secret for operators"
             );
         }
         let (upload_sender, uploads) = mpsc::channel(1);

@@ -10,6 +10,9 @@
 //! greeting           to read it, at any member
 //! ```
 //!
+//! After the loss of a majority, `quorate recover /tmp/texts-1` bootstraps a new cluster from a survivor. Start its members with the new name
+//! in the environment variable `CLUSTER`.
+//!
 //! To upgrade from a release before 0.1.2, stop all members and start them with this program. Each member rebuilds its database from its last
 //! snapshot and its log. The file `texts.redb` directly in the data directory is then unused, and can be deleted.
 
@@ -146,13 +149,15 @@ async fn main() -> Result<(), DiskError> {
         (1..).zip(arguments.map(|text| address::connect_or_verbatim(&text))).collect();
     let log = FileLog::open(directory.join("log"))?;
     let texts = OnDisk::open(directory.join("state"), Texts::open)?;
-    let node = Node::builder("texts", id, peers.iter().map(|peer| peer.0), texts)
-        .engine::<Raft>()
-        .config(NodeConfig::default().snapshot_every_bytes(LOG_BYTES).keep_bytes(LOG_BYTES))
-        .storage(log)
-        .transport(Tcp::bind(id, &peers).await?)
-        .start_async()
-        .await?;
+    let cluster = std::env::var("CLUSTER").ok().filter(|name| !name.is_empty());
+    let node =
+        Node::builder(cluster.as_deref().unwrap_or("texts"), id, peers.iter().map(|peer| peer.0), texts)
+            .engine::<Raft>()
+            .config(NodeConfig::default().snapshot_every_bytes(LOG_BYTES).keep_bytes(LOG_BYTES))
+            .storage(log)
+            .transport(Tcp::bind(id, &peers).await?)
+            .start_async()
+            .await?;
     println!("the store holds everything up to entry {}", node.status().applied);
     let client = Client::with_config(InProcess::members([node.clone()]), ClientConfig::default());
     let mut lines = tokio::io::BufReader::new(tokio::io::stdin()).lines();

@@ -19,9 +19,9 @@ struct Member {
 }
 
 impl Member {
-    fn start(id: usize, directory: &Path, peers: &[String]) -> Self {
+    fn start(cluster: &str, id: usize, directory: &Path, peers: &[String]) -> Self {
         let mut program = Command::new(env!("CARGO_BIN_EXE_disk-state"));
-        program.arg(id.to_string()).arg(directory.join(id.to_string())).args(peers);
+        program.arg(id.to_string()).arg(directory.join(id.to_string())).args(peers).env("CLUSTER", cluster);
         let mut process = program.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let (input, output) = (process.stdin.take().unwrap(), process.stdout.take().unwrap());
         let mut output = BufReader::new(output).lines();
@@ -69,7 +69,7 @@ fn has_installed_copy(directory: &Path, id: usize) -> bool {
 fn members_after_kill_recover_from_database_log_and_snapshot() {
     let directory = tempfile::tempdir().unwrap();
     let peers = free_ports::<3>().map(|port| format!("127.0.0.1:{port}"));
-    let start = |id| Member::start(id, directory.path(), &peers);
+    let start = |id| Member::start("texts", id, directory.path(), &peers);
 
     let [mut one, mut two, mut three] = [1, 2, 3].map(start);
     assert_eq!(one.applied_at_start, 0);
@@ -95,6 +95,36 @@ fn members_after_kill_recover_from_database_log_and_snapshot() {
         members[2].send_until("farewell bye", "set");
     }
     assert!(has_installed_copy(directory.path(), 3), "member 3 must have needed a snapshot");
+}
+
+/// The kill reverts the database to its last flush, so the recovery needs both the database and the log.
+#[test]
+fn survivor_after_kill_is_recovered_by_quorate() {
+    let directory = tempfile::tempdir().unwrap();
+    let (new, peers) =
+        (directory.path().join("new"), free_ports::<1>().map(|port| format!("127.0.0.1:{port}")));
+    let mut member = Member::start("texts", 1, directory.path(), &peers);
+    (0..MISSED).for_each(|number| member.send_until(&format!("{number} {}", large_text(number)), "set"));
+    member.send_until("greeting hello", "set");
+    drop(member);
+    let recover = |words: &[&str]| {
+        let output = Command::new(tests::programs::operator_tool())
+            .current_dir(&directory)
+            .args(["recover", "1"])
+            .args(words)
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let shown = recover(&[]);
+    let store = shown.split_whitespace().next_back().unwrap();
+    recover(&["--new-cluster", "texts-2", "--into", "new/1", "--accept-loss-of", store]);
+    for _ in 0..2 {
+        let mut member = Member::start("texts-2", 1, &new, &peers);
+        member.send_until("greeting", "hello");
+        (0..MISSED).for_each(|number| member.send_until(&number.to_string(), &large_text(number)));
+    }
 }
 
 #[test]

@@ -14,6 +14,7 @@ use quorate::admin::AdminClient;
 use quorate::client::{ClientAccess, Permission, Remote, Secret};
 use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::disk::{DiskError, OnDisk};
+use quorate::storage::StoppedLog;
 use quorate::{Client, FileLog, MultiPaxos, Node, NodeConfig, Paxos, Raft, Tcp};
 use replicated_sqlite::{Command, Outcome, Sqlite, Statement, cluster_name};
 use tokio::net::TcpListener;
@@ -26,6 +27,9 @@ struct Options {
     /// The file with the secret of members and clients
     #[arg(long)]
     secret: PathBuf,
+    /// The name of the cluster, which ends with the version of SQLite. A restored or recovered cluster needs a new name
+    #[arg(long, value_name = "NAME", value_parser = parse_cluster, default_value_t = cluster_name())]
+    cluster: String,
     /// For a client: the members' client addresses, as ID=HOST:PORT
     #[arg(long, value_delimiter = ',', value_parser = parse_member, default_value = "1=127.0.0.1:6401,2=127.0.0.1:6402,3=127.0.0.1:6403")]
     members: Vec<(u64, String)>,
@@ -107,13 +111,30 @@ fn parse_member(text: &str) -> Result<(u64, String), &'static str> {
     member.ok_or("write ID=HOST:PORT")
 }
 
-async fn start(member: &Member, secret: Secret) -> Result<Node<OnDisk<Sqlite>>, DiskError> {
+/// Members with different versions of SQLite must refuse each other, so each name contains the version.
+fn parse_cluster(name: &str) -> Result<String, String> {
+    let suffix = cluster_name();
+    if name.ends_with(&suffix) {
+        Ok(name.to_owned())
+    } else {
+        Err(format!("end it with {suffix}, as in second-{suffix}"))
+    }
+}
+
+async fn start(cluster: &str, member: &Member, secret: Secret) -> Result<Node<OnDisk<Sqlite>>, DiskError> {
+    if StoppedLog::locate(&member.data).as_ref() == Some(&member.data) {
+        let data = member.data.display();
+        return Err(format!(
+            "{data} holds a log itself; restore the backup with --into DIR/log, and start with --data DIR"
+        )
+        .into());
+    }
     let state = match &member.initial {
         Some(initial) => OnDisk::open_with_initial(member.data.join("state"), initial, Sqlite::open)?,
         None => OnDisk::open(member.data.join("state"), Sqlite::open)?,
     };
     let config = NodeConfig::default().label(Sqlite::CLIENT_ADDRESS_LABEL, &member.listen);
-    let builder = Node::builder(cluster_name(), member.id, member.peers.iter().map(|peer| peer.0), state)
+    let builder = Node::builder(cluster, member.id, member.peers.iter().map(|peer| peer.0), state)
         .config(config.keep_bytes(member.keep_bytes))
         .storage(FileLog::open(member.data.join("log"))?)
         .transport(Tcp::bind(member.id, &member.peers).await?.with_secret(secret));
@@ -125,8 +146,8 @@ async fn start(member: &Member, secret: Secret) -> Result<Node<OnDisk<Sqlite>>, 
     })
 }
 
-async fn serve(member: Member, secret: Secret) -> Result<(), DiskError> {
-    let node = start(&member, secret.clone()).await?;
+async fn serve(cluster: &str, member: Member, secret: Secret) -> Result<(), DiskError> {
+    let node = start(cluster, &member, secret.clone()).await?;
     let access = ClientAccess::default().secret(Permission::Administer, secret);
     let _clients =
         ClientListenerConfig::default().open_with_access(&*member.listen, node.clone(), access).await?;
@@ -154,14 +175,14 @@ fn print(outcome: Outcome) -> Result<(), DiskError> {
     Ok(outcome?.iter().try_for_each(|rows| writeln!(stdout(), "{}", json::rows(rows)))?)
 }
 
-async fn run(Options { secret, members, action, .. }: Options) -> Result<(), DiskError> {
+async fn run(Options { secret, cluster, members, action, .. }: Options) -> Result<(), DiskError> {
     let secret = Secret::from_file(secret)?;
     let client = || {
-        let members = Remote::members_with_secret(cluster_name(), members.clone(), secret.clone());
+        let members = Remote::members_with_secret(cluster.clone(), members.clone(), secret.clone());
         Client::<OnDisk<Sqlite>>::with_config(members, ClientConfig::default())
     };
     match action {
-        Action::Serve(member) => serve(*member, secret).await,
+        Action::Serve(member) => serve(&cluster, *member, secret).await,
         Action::Execute(Statements { statements }) => {
             let client = client();
             let outcome = client.execute(&Command::Transaction(statements)).await?;
@@ -171,8 +192,11 @@ async fn run(Options { secret, members, action, .. }: Options) -> Result<(), Dis
         }
         Action::Query(Statements { statements }) => print(client().query(&statements).await?),
         Action::Add { id, address } => {
-            let admin =
-                AdminClient::remote(cluster_name(), members.into_iter().map(|member| member.1), Some(secret));
+            let admin = AdminClient::remote(
+                cluster.clone(),
+                members.into_iter().map(|member| member.1),
+                Some(secret),
+            );
             admin.add_learner(id, address).await?;
             Ok(admin.promote(id).await?)
         }

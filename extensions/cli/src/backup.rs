@@ -1,5 +1,7 @@
-//! The commands `backup` and `restore`: write a backup to a file, verify it, and send it to the nodes of a new cluster.
+//! The commands `backup` and `restore`: write a backup to a file or a stream, verify it, and send it to the nodes of a new cluster.
 
+use std::io::{IsTerminal, Write};
+use std::os::fd::AsFd;
 use std::path::Path;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -10,20 +12,44 @@ use indicatif::{ProgressBar, ProgressStyle};
 use quorate::Error;
 use quorate::admin::AdminClient;
 use quorate::backup::BackupInfo;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::fs::File;
 use tokio::io::{self, AsyncRead, AsyncSeekExt, AsyncWrite, ReadBuf, duplex};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
 use crate::failure::Failure;
+use crate::new_member::printable_lines;
 use crate::options::Options;
 use crate::paced;
 use crate::print;
 use crate::target;
 use crate::text::printable;
 
-/// Writes a backup to a temporary file beside `file`, and renames it once the backup is complete and synced.
+/// Returns whether `file` stands for standard input or standard output.
+fn is_stream(file: &Path) -> bool {
+    file.as_os_str() == "-"
+}
+
+/// Returns the name of a backup that is read, for messages.
+pub(crate) fn name_of(file: &Path) -> String {
+    if is_stream(file) { "standard input".to_owned() } else { file.display().to_string() }
+}
+
+/// Opens standard input or standard output as a file, which has no line buffer. Refuses a terminal.
+fn open_stream(stream: impl AsFd + IsTerminal, remedy: &str) -> Result<File, String> {
+    if stream.is_terminal() {
+        return Err(format!(
+            "a backup is binary, and `-` stands for a terminal here; {remedy}, or name a file"
+        ));
+    }
+    let duplicate =
+        stream.as_fd().try_clone_to_owned().map_err(|error| format!("`-` cannot be opened: {error}"))?;
+    Ok(File::from_std(duplicate.into()))
+}
+
+/// Writes a backup to standard output if `file` is `-`. Otherwise writes it to a temporary file beside `file`, and renames that once the
+/// backup is complete and synced.
 pub(crate) async fn write(
     admin: &AdminClient,
     file: &Path,
@@ -31,33 +57,20 @@ pub(crate) async fn write(
     is_local: bool,
     options: &Options,
 ) -> Result<(), Failure> {
-    let destination = target::resolve(file, overwrite)?;
-    let write_error =
-        |error: io::Error| format!("the backup cannot be written to {}: {error}", file.display());
+    if is_stream(file) {
+        let out = open_stream(std::io::stdout(), "redirect standard output")?;
+        let info = receive(admin, is_local, out, "standard output").await?;
+        // Standard output holds only the backup. It is complete even if its description cannot be shown.
+        let _ = write!(std::io::stderr(), "{}", description(&info, file, options.group, options));
+        return Ok(());
+    }
+    let (destination, name) = (target::resolve(file, overwrite)?, file.display().to_string());
+    let write_error = |error| write_error(&name, &error);
     // Install the signal handlers before creating the file, which an interruption would otherwise leave behind.
     let interrupted =
         interruption().map_err(|error| format!("the signal handlers cannot be installed: {error}"))?;
     let (temporary_file, temporary_path) = target::create_temporary(&destination).map_err(write_error)?;
-    let bar = spinner("the node takes a snapshot");
-    let (to, from) = duplex(paced::PIECE_BYTES);
-    let to = WithProgress { inner: to, bar: bar.clone() };
-    let on_start = |info: &BackupInfo| {
-        bar.set_style(bytes_style());
-        bar.set_length(info.state_bytes);
-        bar.reset();
-    };
-    let writing = async {
-        let storing = paced::store(from, File::from_std(temporary_file));
-        let (info, stored) = join(admin.backup_with(to, is_local, on_start), storing).await;
-        // Report a disk error first, because the client sees it only as a broken pipe.
-        stored.map_err(write_error)?;
-        info.map_err(|error| match error {
-            Error::NoLeader { removed: None, .. } if !is_local => {
-                format!("{error}; --local backs up without a leader, and may lack the last writes")
-            }
-            error => error.to_string(),
-        })
-    };
+    let writing = receive(admin, is_local, File::from_std(temporary_file), &name);
     let info = tokio::select! {
         info = writing => info?,
         () = interrupted => return Err("interrupted; there is no backup".to_owned().into()),
@@ -69,7 +82,32 @@ pub(crate) async fn write(
         // Makes the rename durable, if the file system and the directory's permissions allow it. The backup is in place in any case.
         let _ = directory.sync_all().await;
     }
-    show(&info, file, options.group, options).map_err(Failure::after_change)
+    print(&description(&info, file, options.group, options)).map_err(Failure::after_change)
+}
+
+/// Takes a backup, and writes it to `out`, which messages call `name`.
+async fn receive(admin: &AdminClient, is_local: bool, out: File, name: &str) -> Result<BackupInfo, String> {
+    let bar = spinner("the node takes a snapshot");
+    let (to, from) = duplex(paced::PIECE_BYTES);
+    let to = WithProgress { inner: to, bar: bar.clone() };
+    let on_start = |info: &BackupInfo| {
+        bar.set_style(bytes_style());
+        bar.set_length(info.state_bytes);
+        bar.reset();
+    };
+    let (info, stored) = join(admin.backup_with(to, is_local, on_start), paced::store(from, out)).await;
+    // Report a disk error first, because the client sees it only as a broken pipe.
+    stored.map_err(|error| write_error(name, &error))?;
+    info.map_err(|error| match error {
+        Error::NoLeader { removed: None, .. } if !is_local => {
+            format!("{error}; --local backs up without a leader, and may lack the last writes")
+        }
+        error => error.to_string(),
+    })
+}
+
+fn write_error(name: &str, error: &io::Error) -> String {
+    format!("the backup cannot be written to {name}: {error}")
 }
 
 /// Returns a future that resolves on SIGINT, SIGTERM or SIGHUP. From this call on, those signals no longer kill the process.
@@ -87,18 +125,46 @@ pub(crate) fn interruption() -> io::Result<impl Future<Output = ()>> {
 
 /// Verifies a backup file by reading it completely, and prints its metadata.
 pub(crate) async fn check(file: &Path, options: &Options) -> Result<(), String> {
-    show(&read(&mut open(file).await?, file).await?, file, None, options)
+    print(&description(&read(&mut open(file).await?, file).await?, file, None, options))
 }
 
 async fn read(from: &mut WithProgress<File>, file: &Path) -> Result<BackupInfo, String> {
-    BackupInfo::read(from).await.map_err(|error| format!("{}: {error}", file.display()))
+    BackupInfo::read(from).await.map_err(|error| format!("{}: {error}", name_of(file)))
 }
 
-async fn open(file: &Path) -> Result<WithProgress<File>, String> {
-    let read_error = |error| format!("{} cannot be read: {error}", file.display());
-    let inner = File::open(file).await.map_err(read_error)?;
-    let bytes = inner.metadata().await.map_err(read_error)?.len();
-    Ok(WithProgress { inner, bar: bar(bytes) })
+/// Opens a backup for reading. `-` is standard input.
+pub(crate) async fn open(file: &Path) -> Result<WithProgress<File>, String> {
+    let read_error = |error| format!("{} cannot be read: {error}", name_of(file));
+    let inner = if is_stream(file) {
+        open_stream(std::io::stdin(), "redirect standard input")?
+    } else {
+        File::open(file).await.map_err(read_error)?
+    };
+    let metadata = inner.metadata().await.map_err(read_error)?;
+    let bar = if metadata.is_file() { bar(metadata.len()) } else { spinner("the backup is read") };
+    Ok(WithProgress { inner, bar })
+}
+
+/// Opens a backup so that it can be read several times. Standard input and pipes are first copied to a temporary file without a name.
+async fn open_repeatable(file: &Path) -> Result<WithProgress<File>, String> {
+    let mut from = open(file).await?;
+    if !is_stream(file) && file.is_file() {
+        return Ok(from);
+    }
+    let copied = async {
+        let mut inner = File::from_std(tempfile::tempfile()?);
+        let bytes = io::copy(&mut from, &mut inner).await?;
+        inner.rewind().await?;
+        io::Result::Ok(WithProgress { inner, bar: bar(bytes) })
+    };
+    copied.await.map_err(|error| {
+        let directory = std::env::temp_dir();
+        format!(
+            "{} cannot be copied to {}: {error}; name another directory in TMPDIR",
+            name_of(file),
+            directory.display()
+        )
+    })
 }
 
 /// Sends the backup to each of `nodes`, which must be waiting for a restore.
@@ -108,7 +174,7 @@ pub(crate) async fn restore(
     options: &Options,
 ) -> Result<(), Failure> {
     // Open the file once: a newer backup may replace it meanwhile, and all nodes need the same backup.
-    let mut from = open(file).await?;
+    let mut from = open_repeatable(file).await?;
     // Verify the backup before sending anything.
     let info = read(&mut from, file).await?;
     check_that_all_wait(nodes, file).await?;
@@ -132,7 +198,7 @@ pub(crate) async fn restore(
         }
         remaining = others;
     }
-    show(&info, file, None, options).map_err(Failure::after_change)
+    print(&description(&info, file, None, options)).map_err(Failure::after_change)
 }
 
 async fn send(from: &mut WithProgress<File>, node: &AdminClient) -> Result<(), Failure> {
@@ -178,7 +244,9 @@ async fn check_that_all_wait(nodes: &[(&str, AdminClient)], file: &Path) -> Resu
     if problems.is_empty() {
         return Ok(());
     }
-    problems.push("The backup was sent to no node.".to_owned());
+    problems.push(
+        "The backup was sent to no node. To restore it without a waiting service: --new-cluster NAME --into EMPTY-DIRECTORY".to_owned(),
+    );
     Err(problems.join("\n"))
 }
 
@@ -190,17 +258,27 @@ fn restore_command(file: &Path, endpoints: &str) -> String {
     format!("quorate restore {} --endpoint {endpoints}", file.display())
 }
 
-/// Prints a backup's metadata. A backup does not record its group, so `group` is known only when the backup is taken.
-fn show(info: &BackupInfo, file: &Path, group: Option<u32>, options: &Options) -> Result<(), String> {
-    let file = file.display().to_string();
-    if !options.json {
-        let lines: Vec<_> = info.to_string().lines().map(printable).collect();
-        let text = format!("{}: {}\n", printable(&file), lines.join("\n"));
-        return print(&if group.is_some() { options.text_in_group(&text) } else { text });
+/// Returns a backup's metadata as the output of a command. A backup does not record its group, so `group` is known only when the backup is
+/// taken.
+fn description(info: &BackupInfo, file: &Path, group: Option<u32>, options: &Options) -> String {
+    match (options.json, group) {
+        (false, None) => text(info, file),
+        (false, Some(_)) => options.text_in_group(&text(info, file)),
+        (true, None) => format!("{}\n", json(info, file)),
+        (true, Some(_)) => format!("{}\n", options.json_in_group(json(info, file))),
     }
+}
+
+/// Returns a backup's metadata as lines of text.
+pub(crate) fn text(info: &BackupInfo, file: &Path) -> String {
+    format!("{}: {}", printable(&file.display().to_string()), printable_lines(&info.to_string()))
+}
+
+/// Returns a backup's metadata as a JSON object.
+pub(crate) fn json(info: &BackupInfo, file: &Path) -> Value {
     let BackupInfo { cluster, engine, service, index, log_time, taken_at, state_bytes, checksum, .. } = info;
-    let json = json!({
-        "file": file,
+    json!({
+        "file": file.display().to_string(),
         "cluster": cluster.as_str(),
         "engine": engine,
         "service": service,
@@ -209,8 +287,7 @@ fn show(info: &BackupInfo, file: &Path, group: Option<u32>, options: &Options) -
         "taken_at_ms": taken_at.0,
         "state_bytes": state_bytes,
         "checksum": format!("{checksum:08x}"),
-    });
-    print(&format!("{}\n", if group.is_some() { options.json_in_group(json) } else { json }))
+    })
 }
 
 /// Interval between spinner updates, and between retries to reach a node.
@@ -235,7 +312,7 @@ fn bytes_style() -> ProgressStyle {
 }
 
 /// A reader or writer that counts its bytes on a progress bar.
-struct WithProgress<T> {
+pub(crate) struct WithProgress<T> {
     inner: T,
     bar: ProgressBar,
 }

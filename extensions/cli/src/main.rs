@@ -6,8 +6,11 @@ mod change;
 mod credentials;
 mod failure;
 mod groups;
+mod new_member;
 mod options;
 mod paced;
+mod recover;
+mod restore;
 mod status;
 mod survey;
 mod target;
@@ -71,14 +74,24 @@ fn print(text: &str) -> Result<(), String> {
 
 /// Executes every command except `log`.
 async fn run(options: &Options) -> Result<(), Failure> {
-    if let Command::Completions { shell } = options.command {
-        let mut completions = Vec::new();
-        clap_complete::generate(shell, &mut Options::command(), "quorate", &mut completions);
-        return Ok(print(&String::from_utf8_lossy(&completions))?);
+    match &options.command {
+        Command::Completions { shell } => {
+            let mut completions = Vec::new();
+            clap_complete::generate(*shell, &mut Options::command(), "quorate", &mut completions);
+            Ok(print(&String::from_utf8_lossy(&completions))?)
+        }
+        Command::Backup { file, check: true, .. } => Ok(backup::check(file, options).await?),
+        Command::Recover(settings) => recover::run(settings, options).await,
+        Command::Restore(settings) => match &settings.new.into {
+            Some(into) => restore::into_directory(settings, into, options).await,
+            None => run_on_cluster(options).await,
+        },
+        _ => run_on_cluster(options).await,
     }
-    if let Command::Backup { file, check: true, .. } = &options.command {
-        return Ok(backup::check(file, options).await?);
-    }
+}
+
+/// Executes a command that connects to nodes.
+async fn run_on_cluster(options: &Options) -> Result<(), Failure> {
     let credentials = options.credentials.read()?;
     let endpoints =
         options.endpoints.iter().map(|endpoint| endpoint.trim()).filter(|endpoint| !endpoint.is_empty());
@@ -129,12 +142,12 @@ async fn run(options: &Options) -> Result<(), Failure> {
         Command::Backup { file, overwrite, local, .. } => {
             backup::write(&admin, file, *overwrite, *local, options).await
         }
-        Command::Restore { .. } if options.group.is_some_and(|group| group != 0) => {
+        Command::Restore(_) if options.group.is_some_and(|group| group != 0) => {
             Err("a backup begins a new cluster, not a group of a host; leave out --group".to_owned().into())
         }
-        Command::Restore { file } => {
+        Command::Restore(settings) => {
             let nodes: Vec<_> = endpoints.iter().map(|endpoint| (*endpoint, client(&[*endpoint]))).collect();
-            backup::restore(&nodes, file, options).await
+            backup::restore(&nodes, &settings.file, options).await
         }
         _ => change::execute(&admin, options).await,
     }

@@ -136,7 +136,7 @@ pub(crate) enum Command {
     Snapshot,
     /// Write a backup of the state to a file, while the cluster keeps serving
     Backup {
-        /// The backup file. It appears once the backup is complete
+        /// The backup file. It appears once the backup is complete. - is standard output, or with --check standard input
         file: PathBuf,
         /// Replace the file if it exists
         #[arg(long)]
@@ -148,16 +148,15 @@ pub(crate) enum Command {
         #[arg(long, conflicts_with_all = ["overwrite", "local"])]
         check: bool,
     },
-    /// Bootstrap a new cluster from a backup. Its nodes must be waiting: start the service as its manual describes for a restore
-    Restore {
-        /// The file with the backup
-        file: PathBuf,
-    },
+    /// Bootstrap a new cluster from a backup: into a data directory with --into, or else on nodes that wait for a backup
+    Restore(crate::restore::Settings),
+    /// UNSAFE: bootstrap a new cluster from the data directory of a surviving member, after a majority of the disks is lost
+    Recover(crate::recover::Settings),
     /// Measure latency against the rate of writes and linearizable reads. Leaves the service's state unchanged, but loads the cluster
     Bench(crate::bench::Settings),
-    /// Examine the log of a stopped node, in its directory on this machine
+    /// Examine or repair the log of a stopped node, in its directory on this machine
     #[command(subcommand)]
-    Log(storage_file::tool::Command),
+    Log(storage_file::tool::Action),
     /// Print completions for a shell
     Completions {
         /// The shell

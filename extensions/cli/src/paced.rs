@@ -8,9 +8,12 @@ pub(crate) const PIECE_BYTES: usize = 256 << 10;
 /// Bytes between syncs, the same as for a node's snapshots. A sync of a node's log waits behind all unsynced data of this file.
 const SYNC_BYTES: u64 = 8 << 20;
 
-/// Copies all of `from` into the file, and syncs it.
+/// Copies all of `from` into the file, and syncs it if it is a regular file.
 pub(crate) async fn store(from: impl AsyncRead + Unpin, mut to: File) -> io::Result<()> {
     let mut from = BufReader::with_capacity(PIECE_BYTES, from);
+    if !to.metadata().await?.is_file() {
+        return copy_buf(&mut from, &mut to).await.map(drop);
+    }
     while copy_buf(&mut (&mut from).take(SYNC_BYTES), &mut to).await? > 0 {
         to.sync_data().await?;
     }

@@ -44,10 +44,7 @@ fn print_to_stderr(message: impl Display) {
 }
 
 /// Remedies in library messages that name the Rust API, each with its replacement that names a command-line option.
-const REMEDIES: [(&str, &str); 5] = [
-    ("open it with `RecoveryMode::AcceptMoved`", "start it with --accept-moved-data"),
-    ("open it with `FileLogConfig::files_renumbered`", "start it with --accept-moved-data each time"),
-    ("open the directory with RecoveryMode::Quarantine", "start it with --rejoin-if-damaged"),
+const REMEDIES: [(&str, &str); 2] = [
     ("set one with `ClientAccess`", "set --client-secret-file"),
     ("set one with `StatusPageConfig::password`", "set --requirepass-file"),
 ];
@@ -69,10 +66,8 @@ mod tests {
         let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let source = |name| fs::read_to_string(directory.join(name)).expect("the source file is readable");
         // Search the source files that contain the messages, so that rewording a message fails this test.
-        let library_sources = source("storage-file/src/format/copy_guard.rs")
-            + &source("storage-file/src/format/segment.rs")
-            + &source("client/src/server/listener.rs")
-            + &source("extensions/status-page/src/server.rs");
+        let library_sources =
+            source("client/src/server/listener.rs") + &source("extensions/status-page/src/server.rs");
         for (code, option) in REMEDIES {
             assert!(library_sources.contains(code), "no library message contains {code}");
             assert_eq!(with_cli_remedies(format!("{code}, and go on")), format!("{option}, and go on"));

@@ -359,8 +359,8 @@ fn attach_log(
     Ok(recovered)
 }
 
-const NAME_AN_ENGINE: &str = "which engine that is depends on the features that the program and all its dependencies enable; name one \
-                        with `.engine::<E>()`, the same on all members";
+const NAME_AN_ENGINE: &str = "which engine that is depends on the features that the program and all its dependencies enable; select the \
+                        engine explicitly, the same on all members";
 
 /// Fails if a state machine that persists its own state is ahead of the log.
 pub(crate) fn check_persisted_index(
@@ -386,7 +386,7 @@ pub(crate) fn check_members(node: NodeId, members: &[NodeId]) -> Result<Membersh
     }
     if !initial_members.is_voter(node) {
         return invalid(
-            "it is not among the members; the list names every initial member, this one included; a node that was added later starts with `join()`, every time",
+            "it is not among the members; the list names every initial member, this one included; a node that was added later starts as a joining node, every time",
         );
     }
     Ok(initial_members)
@@ -416,6 +416,6 @@ mod tests {
     #[test]
     fn check_members_node_not_listed_suggests_join() {
         let error = check_members(NodeId(4), &[1, 2, 3].map(NodeId)).unwrap_err().to_string();
-        assert!(error.contains("a node that was added later starts with `join()`"), "{error}");
+        assert!(error.contains("a node that was added later starts as a joining node"), "{error}");
     }
 }

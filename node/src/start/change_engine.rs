@@ -44,7 +44,7 @@ async fn copy<Old: Engine, New: Engine>(
     };
     let membership = members_without_stores(snapshot.mark())
         .ok_or_else(|| refuse(old_node, "a membership change is in progress; let it end first"))?;
-    attach_empty::<New>(&cluster, node, &mut new).await?;
+    attach_empty(&cluster, node, New::NAME, &mut new).await?;
     // Generation zero is below every generation of the new engine.
     let mark = SnapshotMark { index: snapshot.mark().index, generation: Generation::ZERO, membership };
     let mut copy = new.snapshots().begin(&mark).await?;
@@ -56,13 +56,14 @@ async fn copy<Old: Engine, New: Engine>(
 }
 
 /// Attaches `new` as the log of `node`. Fails unless the log is empty.
-pub(crate) async fn attach_empty<E: Engine>(
+pub(crate) async fn attach_empty(
     cluster: &ClusterName,
     node: NodeId,
+    engine: EngineName,
     new: &mut impl LogStorage,
 ) -> Result<(), StartError> {
     // An interrupted attempt may have left a snapshot without a log. The node would start from that snapshot.
-    if new.attach(&identity(cluster, node, E::NAME))?.outline == LogSummary::default()
+    if new.attach(&identity(cluster, node, engine))?.outline == LogSummary::default()
         && new.snapshots().latest().await?.is_none()
     {
         return Ok(());

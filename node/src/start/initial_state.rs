@@ -7,6 +7,7 @@ use replica::{Applier, ApplyWork, Replica};
 use tokio::sync::watch;
 
 use crate::disk::archive::Checkpoint;
+use crate::start::deferred_replay;
 use crate::worker::fallback_runtime::FallbackRuntime;
 use crate::worker::{restore, write_snapshot};
 
@@ -47,8 +48,15 @@ pub(super) fn recover_applier<S: StateMachine>(
     fallback: &FallbackRuntime,
 ) -> Result<(Applier<S>, Option<SnapshotMark>, u64), StartError> {
     let unusable = |Failure(problem)| StartError::Log { node, problem };
+    let (machine, newest) = match fallback.wait(|| snapshots.latest()).map_err(unusable)?? {
+        Some(newest) if deferred_replay::is_deferred(&*newest, fallback) => {
+            let mark = SnapshotMark { membership: members.clone(), ..newest.mark().clone() };
+            (deferred_replay::complete(machine, newest, (snapshots, &mark), node, fallback)?, Some(mark))
+        }
+        newest => (machine, newest.map(|newest| newest.mark().clone())),
+    };
     let mut applier = Applier::open(machine, members.clone()).map_err(unusable)?;
-    let (snapshot, bytes) = restore_newest(&mut applier, snapshots, node, fallback)?;
+    let (snapshot, bytes) = restore_newest(&mut applier, snapshots, newest, node, fallback)?;
     applier.check_database(snapshot.as_ref().map_or(Index::ZERO, |mark| mark.index)).map_err(unusable)?;
     Ok((applier, snapshot, bytes))
 }
@@ -57,14 +65,11 @@ pub(super) fn recover_applier<S: StateMachine>(
 fn restore_newest<S: StateMachine>(
     applier: &mut Applier<S>,
     snapshots: &dyn SnapshotStorage,
+    newest: Option<SnapshotMark>,
     node: NodeId,
     fallback: &FallbackRuntime,
 ) -> Result<(Option<SnapshotMark>, u64), StartError> {
-    let timed_out = |failure: Failure| StartError::Log { node, problem: failure.0 };
-    let Some(newest) = fallback.wait(|| snapshots.latest()).map_err(timed_out)?? else {
-        return Ok((None, 0));
-    };
-    let mark = newest.mark().clone();
+    let Some(mark) = newest else { return Ok((None, 0)) };
     let problem = |failure: Failure| StartError::Log {
         node,
         problem: format!("the snapshot of entry {} cannot be restored: {failure}", mark.index),

@@ -1,14 +1,15 @@
-//! [`restore_backup`]: initializes the log of a new cluster's member from a backup.
+//! [`restore_backup`] and [`OpenBackup`]: initialize the log of a new cluster's member from a backup.
 
 use std::any::type_name;
+use std::fmt;
 use std::future::Future;
 use std::io::{self, Read};
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use consensus_api::{
-    ClusterName, Engine, Failure, Generation, Index, LogStorage, NodeId, Payload, Reads, SnapshotMark,
-    SnapshotWriter, StateMachine,
+    ClusterName, Engine, Failure, Generation, Index, LogStorage, Membership, NodeId, Payload, Reads,
+    SnapshotMark, SnapshotWriter, StateMachine,
 };
 use replica::{Applier, ClusterVersion};
 use tokio::io::AsyncRead;
@@ -18,6 +19,7 @@ use crate::backup::format::BackupReader;
 use crate::backup::{BackupError, BackupInfo};
 use crate::start::builder::check_members;
 use crate::start::change_engine::{attach_empty, begin_after_snapshot, refuse};
+use crate::start::engine_kind::EngineKind;
 use crate::start::unsafe_recovery::{NewCluster, cluster_name};
 use crate::worker::block_on::{Owner, block_on, block_on_owned, run_on_thread};
 
@@ -50,47 +52,133 @@ pub async fn restore_backup<E: Engine, S: StateMachine>(
     cluster: &str,
     backup: impl AsyncRead + Unpin + Send + 'static,
     new_cluster: &NewCluster,
-    (node, mut new): (NodeId, impl LogStorage),
+    (node, new): (NodeId, impl LogStorage),
     machine: S,
 ) -> Result<S, BackupError> {
-    let initial_members = check_members(node, &new_cluster.members)?;
-    let (cluster, name) = (cluster_name(cluster)?, cluster_name(&new_cluster.name)?);
-    if name == cluster {
+    check_new_cluster(&cluster_name(cluster)?, new_cluster, node)?;
+    let backup = OpenBackup::open(backup).await?;
+    backup.check_cluster(cluster)?;
+    backup.restore(EngineKind::of::<E>(), new_cluster, (node, new), machine).await
+}
+
+/// A backup whose description has been read, and whose state has not. A program can select the engine from the description, even if the
+/// backup is a stream.
+pub struct OpenBackup(Source);
+
+impl OpenBackup {
+    /// Reads the description of a backup.
+    ///
+    /// # Errors
+    /// [`BackupError`] if the description is missing or damaged.
+    pub async fn open(backup: impl AsyncRead + Unpin + Send + 'static) -> Result<Self, BackupError> {
+        Source::open(Box::new(backup)).await.map(Self)
+    }
+
+    /// Returns the description. Its checksum is still 0.
+    pub const fn info(&self) -> &BackupInfo {
+        &self.0.info
+    }
+
+    /// Checks that this is a backup of `cluster`.
+    ///
+    /// # Errors
+    /// [`BackupError::Foreign`] if the backup belongs to another cluster.
+    pub fn check_cluster(&self, cluster: &str) -> Result<(), BackupError> {
+        if self.info().cluster.as_str() == cluster {
+            return Ok(());
+        }
+        let (found, expected) = (self.info().cluster.to_string(), cluster.to_owned());
+        let remedy = "use a backup of the expected cluster, or name the cluster of this backup";
+        Err(BackupError::Foreign { what: "cluster", found, expected, remedy })
+    }
+
+    /// Initializes the log of `node` like [`restore_backup`], for `engine`.
+    ///
+    /// # Errors
+    /// As for [`restore_backup`].
+    pub async fn restore<S: StateMachine>(
+        self,
+        engine: EngineKind,
+        new_cluster: &NewCluster,
+        new: (NodeId, impl LogStorage),
+        machine: S,
+    ) -> Result<S, BackupError> {
+        let prepare = |backup: &Source, members: &Membership| {
+            let applier = Applier::open(machine, members.clone());
+            let applier = applier.map_err(|failure| state_error::<S>(&backup.info, failure))?;
+            check(backup, &applier).map(|()| applier)
+        };
+        self.copy(engine, new_cluster, new, prepare, CopyingReader::restore).await
+    }
+
+    /// Initializes the log of `node` like [`restore`](Self::restore), but without the state machine. All checksums are verified. If the
+    /// service cannot read the state, the node refuses to start. Nothing checks that the service has the same commands. Returns the
+    /// description, with the checksum.
+    ///
+    /// # Errors
+    /// As for [`restore_backup`].
+    pub async fn restore_unchecked(
+        self,
+        engine: EngineKind,
+        new_cluster: &NewCluster,
+        new: (NodeId, impl LogStorage),
+    ) -> Result<BackupInfo, BackupError> {
+        self.copy(engine, new_cluster, new, |_, _| Ok(()), |copying, (), _| copying.finish()).await
+    }
+
+    /// Initializes the log on another thread. `prepare` runs before the log is attached, and `read` copies the state into the snapshot.
+    async fn copy<P, T: Send + 'static>(
+        self,
+        engine: EngineKind,
+        new_cluster: &NewCluster,
+        (node, mut new): (NodeId, impl LogStorage),
+        prepare: impl FnOnce(&Source, &Membership) -> Result<P, BackupError> + Send + 'static,
+        read: impl FnOnce(CopyingReader, P, SnapshotMark) -> Result<T, BackupError> + Send + 'static,
+    ) -> Result<T, BackupError> {
+        let Self(backup) = self;
+        let (name, membership) = check_new_cluster(&backup.info.cluster, new_cluster, node)?;
+        // The sender is dropped when the caller drops the future, which cancels the restore.
+        let (_caller, owner) = watch::channel(());
+        let restore = move || {
+            let prepared = prepare(&backup, &membership)?;
+            // Generation zero is below every generation of the new cluster.
+            let mark = SnapshotMark { index: backup.info.index, generation: Generation::ZERO, membership };
+            block_on(attach_empty(&name, node, engine.name, &mut new))?;
+            let copy = block_on(new.snapshots().begin(&mark))?;
+            let copying = CopyingReader { backup, copy, owner, chunk: Bytes::new(), failed: None };
+            let result = read(copying, prepared, mark.clone())?;
+            block_on(begin_after_snapshot(&mut new, mark))?;
+            Ok(result)
+        };
+        run_on_thread(restore).await.map_err(|failure| refuse(node, failure.0))?
+    }
+}
+
+impl fmt::Debug for OpenBackup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("OpenBackup").field(self.info()).finish()
+    }
+}
+
+type Source = BackupReader<Box<dyn AsyncRead + Unpin + Send>>;
+
+/// Returns the name and the initial membership of a valid new cluster.
+fn check_new_cluster(
+    old: &ClusterName,
+    new_cluster: &NewCluster,
+    node: NodeId,
+) -> Result<(ClusterName, Membership), BackupError> {
+    let (members, name) = (check_members(node, &new_cluster.members)?, cluster_name(&new_cluster.name)?);
+    if name == *old {
         let problem = "the new cluster needs another name than the old one: its members use the name to reject the old members";
         return Err(refuse(node, problem.to_owned()).into());
     }
-    // The sender is dropped when the caller drops the future, which cancels the restore.
-    let (_caller, mut owner) = watch::channel(());
-    let restore = move || {
-        let backup = unless_abandoned(&mut owner, BackupReader::open(backup))?;
-        let applier = Applier::open(machine, initial_members.clone());
-        let applier = applier.map_err(|failure| state_error::<S>(&backup.info, failure))?;
-        check(&backup, &cluster, &applier)?;
-        // Generation zero is below every generation of the new cluster.
-        let (index, generation) = (backup.info.index, Generation::ZERO);
-        let mark = SnapshotMark { index, generation, membership: initial_members };
-        block_on(attach_empty::<E>(&name, node, &mut new))?;
-        let copy = block_on(new.snapshots().begin(&mark))?;
-        let copying = CopyingReader { backup, copy, owner, chunk: Bytes::new(), failed: None };
-        let machine = copying.restore(applier, mark.clone())?;
-        block_on(begin_after_snapshot(&mut new, mark))?;
-        Ok(machine)
-    };
-    run_on_thread(restore).await.map_err(|failure| refuse(node, failure.0))?
+    Ok((name, members))
 }
 
-/// Checks that the backup belongs to `cluster`, and that `applier` can restore it.
-fn check<S: StateMachine>(
-    backup: &BackupReader<impl AsyncRead>,
-    cluster: &ClusterName,
-    applier: &Applier<S>,
-) -> Result<(), BackupError> {
+/// Checks that `applier` can restore the backup.
+fn check<S: StateMachine>(backup: &Source, applier: &Applier<S>) -> Result<(), BackupError> {
     let info = &backup.info;
-    if info.cluster != *cluster {
-        let (found, expected) = (info.cluster.to_string(), cluster.to_string());
-        let remedy = "use a backup of the expected cluster, or name the cluster of this backup";
-        return Err(BackupError::Foreign { what: "cluster", found, expected, remedy });
-    }
     if S::Command::form().reads(&backup.commands) == Reads::Nothing {
         let (found, expected) = (info.service.clone(), type_name::<S>().to_owned());
         let remedy = "its commands have another schema, so restore it with the program that wrote it";
@@ -110,8 +198,8 @@ fn state_error<S>(info: &BackupInfo, Failure(cause): Failure) -> BackupError {
 }
 
 /// A reader of a backup's state that also writes the state to a snapshot.
-struct CopyingReader<R> {
-    backup: BackupReader<R>,
+struct CopyingReader {
+    backup: Source,
     copy: Box<dyn SnapshotWriter>,
     owner: Owner,
     chunk: Bytes,
@@ -119,7 +207,7 @@ struct CopyingReader<R> {
     failed: Option<BackupError>,
 }
 
-impl<R: AsyncRead + Unpin> CopyingReader<R> {
+impl CopyingReader {
     /// Restores the state into `applier`, and finishes the snapshot if the whole backup is valid. Blocks.
     fn restore<S: StateMachine>(
         mut self,
@@ -132,9 +220,14 @@ impl<R: AsyncRead + Unpin> CopyingReader<R> {
         }
         restored.map_err(|failure| state_error::<S>(&self.backup.info, failure))?;
         // The state machine may stop reading before the end of the backup.
+        self.finish().map(|_| applier.into_machine())
+    }
+
+    /// Copies the rest of the state, and finishes the snapshot if the whole backup is valid. Blocks.
+    fn finish(mut self) -> Result<BackupInfo, BackupError> {
         while self.advance()? {}
         block_on(self.copy.finish())?;
-        Ok(applier.into_machine())
+        Ok(self.backup.info)
     }
 
     /// Reads and copies the next chunk. Returns `false` at the end of the backup.
@@ -146,7 +239,7 @@ impl<R: AsyncRead + Unpin> CopyingReader<R> {
     }
 }
 
-impl<R: AsyncRead + Unpin> Read for CopyingReader<R> {
+impl Read for CopyingReader {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         if self.chunk.is_empty() {
             self.advance().map_err(|failed| {

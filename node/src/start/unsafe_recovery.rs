@@ -9,19 +9,25 @@
 //! cluster, and members reject a known node ID with an unknown store.
 
 use std::cmp::Ordering;
-use std::fmt;
 use std::marker::PhantomData;
+use std::{fmt, io};
 
+use bytes::Bytes;
 use consensus_api::{
-    ClusterName, Engine, Failure, Generation, Index, LogReader, LogStorage, LogSummary, Membership, NodeId,
-    SnapshotMark, SnapshotStorage, StartError, StateMachine, StoreId,
+    ClusterName, Engine, Entry, Generation, Index, LogReader, LogStorage, LogSummary, Membership, NodeId,
+    SNAPSHOT_CHUNK_BYTES_MAX, Snapshot, SnapshotMark, SnapshotReader, SnapshotStorage, StartError,
+    StateMachine, StoreId,
 };
-use replica::{Applier, SharedOrigin, StoredOrigin, without_stores};
+use replica::{SharedOrigin, SnapshotHeader, StoredOrigin, without_stores};
 use tokio::sync::watch;
 
-use crate::start::builder::{check_members, check_persisted_index};
+use crate::disk::archive::Checkpoint;
+use crate::start::builder::check_members;
 use crate::start::change_engine::{attach_empty, begin_after_snapshot, identity, refuse};
-use crate::worker::block_on::{WriteSnapshot, block_on, run_on_thread};
+use crate::start::deferred_replay::{self, Header};
+use crate::start::engine_kind::EngineKind;
+use crate::start::replay::{Replay, entry_gone};
+use crate::worker::block_on::{ReadSnapshot, WriteSnapshot, block_on, run_on_thread};
 use crate::worker::fallback_runtime::FallbackRuntime;
 use crate::worker::restore;
 
@@ -31,7 +37,10 @@ use crate::worker::restore;
 pub struct UnsafeRecovery<E, L> {
     log: L,
     cluster: ClusterName,
+    kind: EngineKind,
     origin: SharedOrigin,
+    hard_state: Bytes,
+    needs_database: bool,
     node: NodeId,
     store: StoreId,
     snapshot: Option<SnapshotMark>,
@@ -61,17 +70,41 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
     /// # Errors
     /// [`StartError`] if the log belongs to another node or is damaged, or if its snapshot is missing.
     pub async fn open(cluster: &str, node: impl Into<NodeId>, log: L) -> Result<Self, StartError> {
-        let (node, name) = (node.into(), cluster_name(cluster)?);
-        run_on_thread(move || block_on(Self::read(name, node, log)))
+        Self::open_for(EngineKind::of::<E>(), cluster, node.into(), log).await
+    }
+}
+
+impl<L: LogStorage> UnsafeRecovery<EngineKind, L> {
+    /// Opens the log like [`open`](UnsafeRecovery::open), for an engine that is selected at run time.
+    ///
+    /// # Errors
+    /// As for [`open`](UnsafeRecovery::open).
+    pub async fn open_with_engine(
+        engine: EngineKind,
+        cluster: &str,
+        node: NodeId,
+        log: L,
+    ) -> Result<Self, StartError> {
+        Self::open_for(engine, cluster, node, log).await
+    }
+}
+
+impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
+    async fn open_for(kind: EngineKind, cluster: &str, node: NodeId, log: L) -> Result<Self, StartError> {
+        let name = cluster_name(cluster)?;
+        run_on_thread(move || Self::read(kind, name, node, log))
             .await
             .map_err(|failure| refuse(node, failure.0))?
     }
 
-    /// Attaches the log, and determines its last index, its commit index and its membership.
-    async fn read(name: ClusterName, node: NodeId, mut log: L) -> Result<Self, StartError> {
-        let mut recovered = log.attach(&identity(&name, node, E::NAME))?;
+    /// Attaches the log, and determines its last index, its commit index and its membership. Blocks.
+    fn read(kind: EngineKind, name: ClusterName, node: NodeId, mut log: L) -> Result<Self, StartError> {
+        let mut recovered = log.attach(&identity(&name, node, kind.name))?;
+        let hard_state = recovered.outline.hard_state.clone().unwrap_or_default();
         let origin = StoredOrigin::recover(&mut recovered.outline, node)?.shared;
-        let snapshot = log.snapshots().latest().await?.map(|newest| newest.mark().clone());
+        let newest = block_on(log.snapshots().latest())?;
+        let needs_database = newest.as_deref().map_or(Ok(false), |newest| check_snapshot(node, newest))?;
+        let snapshot = newest.map(|newest| newest.mark().clone());
         let summary = &recovered.outline;
         let covered = snapshot.as_ref().map_or(Index::ZERO, |mark| mark.index);
         let marked = summary.snapshot.as_ref().map_or(Index::ZERO, |mark| mark.index);
@@ -83,7 +116,7 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
             );
             return Err(refuse(node, problem));
         }
-        let (last, generation) = last_contiguous::<E>(summary, snapshot.as_ref());
+        let (last, generation) = last_contiguous(kind, summary, snapshot.as_ref());
         let in_log = summary.memberships().iter().rev().find(|entry| entry.index <= last);
         let in_log =
             in_log.filter(|entry| entry.index > covered).map(|entry| Membership::decode(&entry.body));
@@ -97,7 +130,10 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
         Ok(Self {
             log,
             cluster: name,
+            kind,
             origin,
+            hard_state,
+            needs_database,
             node,
             store,
             snapshot,
@@ -129,13 +165,18 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
         &self.membership
     }
 
+    /// Returns whether the log continues the database of a [state on disk](crate::OnDisk), and so does not hold the whole state.
+    pub const fn needs_database(&self) -> bool {
+        self.needs_database
+    }
+
     /// Compares 2 survivors. Returns `Greater` if this survivor is more up to date, and so is the better choice.
     ///
     /// With a single leader, the log whose last entry has the higher generation (term) wins, and then the longer log, as in an election
     /// (Ongaro and Ousterhout 2014, section 5.4.1). If each slot is decided independently, the longer log wins.
     pub fn compare(&self, other: &Self) -> Ordering {
         let rank = |survivor: &Self| {
-            (if E::CAPABILITIES.holes { Generation::ZERO } else { survivor.generation }, survivor.last)
+            (if self.kind.capabilities.holes { Generation::ZERO } else { survivor.generation }, survivor.last)
         };
         rank(self).cmp(&rank(other))
     }
@@ -158,32 +199,65 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
         loss_accepted_of: StoreId,
         machine: S,
     ) -> Result<S, StartError> {
-        self.check(new_cluster, loss_accepted_of)?;
-        let initial_members =
-            check_members(node, &new_cluster.members)?.with_member_info_of(&self.addresses());
-        let (name, survivor_log) = (cluster_name(&new_cluster.name)?, self.survivor_log());
-        // Generation zero is below every generation of the new cluster.
-        let mark =
-            SnapshotMark { index: self.last, generation: Generation::ZERO, membership: initial_members };
+        let (name, mark) = self.first_mark(new_cluster, node, loss_accepted_of)?;
+        let (engine, survivor_log) = (self.kind.name, self.survivor_log());
         let bootstrap = move || {
-            block_on(attach_empty::<E>(&name, node, &mut new))?;
-            let mut applier = survivor_log.state(machine)?;
-            let point = applier.snapshot().map_err(|failure| refuse(survivor_log.node, failure.0))?;
-            let (_owner, owned) = watch::channel(());
-            let mut copy = WriteSnapshot::new(block_on(new.snapshots().begin(&mark))?, owned);
-            point.write_to(&mut copy).map_err(|error| refuse(node, format!("its snapshot: {error}")))?;
-            copy.finish()?;
-            applier.leave_cluster().map_err(|failure| refuse(survivor_log.node, failure.0))?;
+            block_on(attach_empty(&name, node, engine, &mut new))?;
+            let machine = survivor_log.replay(machine)?.save(&*new.snapshots(), &mark)?;
             block_on(begin_after_snapshot(&mut new, mark))?;
-            Ok(applier.into_machine())
+            Ok(machine)
         };
         run_on_thread(bootstrap).await.map_err(|failure| refuse(node, failure.0))?
+    }
+
+    /// Initializes the log of `node` like [`unsafe_bootstrap`](Self::unsafe_bootstrap), but without the state machine. The new log holds
+    /// the survivor's snapshot and entries, and the node applies them at its first start. Start a state on disk with a **copy** of the
+    /// survivor's directory.
+    ///
+    /// The new storage must replace a snapshot by a later snapshot of the same index with another mark, as `FileLog` does.
+    ///
+    /// # Errors
+    /// As for [`unsafe_bootstrap`](Self::unsafe_bootstrap).
+    pub async fn unsafe_bootstrap_deferred(
+        &self,
+        new_cluster: &NewCluster,
+        (node, mut new): (NodeId, impl LogStorage),
+        loss_accepted_of: StoreId,
+    ) -> Result<(), StartError> {
+        let (name, mark) = self.first_mark(new_cluster, node, loss_accepted_of)?;
+        let (engine, survivor_log) = (self.kind.name, self.survivor_log());
+        let bootstrap = move || {
+            block_on(attach_empty(&name, node, engine, &mut new))?;
+            let (_owner, owned) = watch::channel(());
+            let deferred = block_on(new.snapshots().begin(&deferred_replay::mark_of(mark.index)))?;
+            let mut copy = WriteSnapshot::new(deferred, owned);
+            survivor_log.copy_to(&mut copy)?;
+            // The log comes first: a node refuses a log without its snapshot, but would start from a snapshot without a log.
+            block_on(begin_after_snapshot(&mut new, mark))?;
+            Ok(copy.finish()?)
+        };
+        run_on_thread(bootstrap).await.map_err(|failure| refuse(node, failure.0))?
+    }
+
+    /// Checks the arguments of a bootstrap. Returns the new cluster's name, and the mark of its first snapshot.
+    fn first_mark(
+        &self,
+        new_cluster: &NewCluster,
+        node: NodeId,
+        loss_accepted_of: StoreId,
+    ) -> Result<(ClusterName, SnapshotMark), StartError> {
+        self.check(new_cluster, loss_accepted_of)?;
+        let membership = check_members(node, &new_cluster.members)?.with_member_info_of(&self.addresses());
+        // Generation zero is below every generation of the new cluster.
+        let mark = SnapshotMark { index: self.last, generation: Generation::ZERO, membership };
+        Ok((cluster_name(&new_cluster.name)?, mark))
     }
 
     fn survivor_log(&self) -> SurvivorLog<L::Reader> {
         SurvivorLog {
             node: self.node,
             origin: self.origin.clone(),
+            hard_state: self.hard_state.clone(),
             last: self.last,
             membership: self.membership.clone(),
             snapshot: self.snapshot.clone(),
@@ -219,6 +293,7 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
 struct SurvivorLog<R> {
     node: NodeId,
     origin: SharedOrigin,
+    hard_state: Bytes,
     last: Index,
     membership: Membership,
     snapshot: Option<SnapshotMark>,
@@ -228,33 +303,72 @@ struct SurvivorLog<R> {
 
 impl<R: LogReader> SurvivorLog<R> {
     /// Restores the snapshot and replays the log up to the last entry. Blocks.
-    fn state<S: StateMachine>(&self, machine: S) -> Result<Applier<S>, StartError> {
-        let problem = |failure: Failure| refuse(self.node, failure.0);
-        let mut applier = Applier::open(machine, self.membership.clone()).map_err(problem)?;
-        check_persisted_index(self.node, applier.persisted_index(), self.last)?;
-        // The IDs of the sessions in the log depend on the origin.
-        applier.share_origin(&self.origin).map_err(problem)?;
+    fn replay<S: StateMachine>(&self, machine: S) -> Result<Replay<S>, StartError> {
+        let mut replay = Replay::new(machine, self.node, self.last, (&self.origin, &self.membership))?;
         if let Some(mark) = &self.snapshot {
-            restore(&mut applier, &*self.snapshots, mark, &FallbackRuntime::not_needed()).map_err(problem)?;
+            restore(&mut replay.applier, &*self.snapshots, mark, &FallbackRuntime::not_needed())
+                .map_err(|failure| refuse(self.node, failure.0))?;
         }
-        while applier.applied() < self.last {
-            let range = applier.applied().next()..self.last.next();
-            let entries = block_on(self.reader.read(range, READ_BYTES))?;
-            if entries.is_empty() {
-                let missing = applier.applied().next();
-                return Err(refuse(self.node, format!("entry {missing} is gone from it")));
-            }
-            applier.apply_all(&entries).map_err(problem)?;
+        replay.apply(|next| self.entries_from(next))?;
+        Ok(replay)
+    }
+
+    /// Writes the snapshot and the entries as a deferred replay. Blocks.
+    fn copy_to(&self, out: &mut WriteSnapshot) -> Result<(), StartError> {
+        let not_copied = |error: io::Error| refuse(self.node, format!("it cannot be copied: {error}"));
+        let snapshot = block_on(self.snapshots.latest())?;
+        let header = Header {
+            hard_state: self.hard_state.clone(),
+            membership: self.membership.clone(),
+            snapshot: snapshot.as_ref().map(|snapshot| (snapshot.mark().clone(), snapshot.len())),
+        };
+        header.write_to(out).map_err(not_copied)?;
+        let mut copied = Index::ZERO;
+        if let Some(snapshot) = snapshot {
+            io::copy(&mut ReadSnapshot::new(&*snapshot, &FallbackRuntime::not_needed()), out)
+                .map_err(not_copied)?;
+            copied = snapshot.mark().index;
         }
-        Ok(applier)
+        while copied < self.last {
+            let entries = self.entries_from(copied.next())?;
+            copied = entries.last().ok_or_else(|| entry_gone(self.node, copied.next()))?.index;
+            deferred_replay::write_entries(&entries, out).map_err(not_copied)?;
+        }
+        Ok(())
+    }
+
+    fn entries_from(&self, first: Index) -> Result<Vec<Entry>, StartError> {
+        Ok(block_on(self.reader.read(first..self.last.next(), READ_BYTES))?)
     }
 }
 
+/// Checks that a cluster can begin with a survivor's snapshot. Returns whether the snapshot only refers to a database. Blocks.
+fn check_snapshot(node: NodeId, snapshot: &dyn SnapshotReader) -> Result<bool, StartError> {
+    if deferred_replay::is_deferred(snapshot, &FallbackRuntime::not_needed()) {
+        let problem =
+            "it was recovered, and has not run since; start it, or recover from the same survivor again";
+        return Err(refuse(node, problem.to_owned()));
+    }
+    let mut checkpoint = Vec::new();
+    Checkpoint.write_to(&mut checkpoint).map_err(|error| refuse(node, error.to_string()))?;
+    let start = block_on(snapshot.read_at(0, SNAPSHOT_CHUNK_BYTES_MAX))?;
+    let data = SnapshotHeader::len_with_sessions(&start);
+    let Some(data) = data.filter(|data| snapshot.len().checked_sub(*data) == Some(checkpoint.len() as u64))
+    else {
+        return Ok(false);
+    };
+    Ok(block_on(snapshot.read_at(data, checkpoint.len()))? == checkpoint)
+}
+
 /// Returns the index and the generation of the last entry after the snapshot and before the first gap.
-fn last_contiguous<E: Engine>(summary: &LogSummary, snapshot: Option<&SnapshotMark>) -> (Index, Generation) {
+fn last_contiguous(
+    engine: EngineKind,
+    summary: &LogSummary,
+    snapshot: Option<&SnapshotMark>,
+) -> (Index, Generation) {
     let mark = snapshot.cloned().unwrap_or_default();
     // If the node stopped before its log was adapted to a newer snapshot, entries of a divergent history may follow. Ignore them.
-    let continues = E::CAPABILITIES.holes
+    let continues = engine.capabilities.holes
         || mark.index == Index::ZERO
         || summary.generation_at(mark.index) == Some(mark.generation);
     let last = if continues { summary.first_hole(mark.index.next()).prev() } else { mark.index };
@@ -265,11 +379,11 @@ pub(crate) fn cluster_name(cluster: &str) -> Result<ClusterName, StartError> {
     ClusterName::new(cluster).ok_or_else(|| StartError::ClusterName { name: cluster.to_owned() })
 }
 
-impl<E: Engine, L> fmt::Display for UnsafeRecovery<E, L> {
+impl<E, L> fmt::Display for UnsafeRecovery<E, L> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { cluster, node, store, committed, last, generation, .. } = self;
         let voters = self.membership.voters().iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
-        writeln!(f, "node {node} of cluster {cluster} (engine {}, store {store})", E::NAME)?;
+        writeln!(f, "node {node} of cluster {cluster} (engine {}, store {store})", self.kind.name)?;
         writeln!(f, "holds every entry up to {last}, the last of generation {generation}")?;
         writeln!(f, "knows to be committed: every entry up to {committed}; voters: {voters}")?;
         writeln!(f, "If a cluster is bootstrapped from it alone:")?;

@@ -2,7 +2,6 @@
 //!
 //! The rest of the crate uses these traits, so it runs unchanged on the simulated disk of the tests, which loses unsynced writes.
 
-#[cfg(feature = "tool")]
 pub(crate) mod read_only;
 
 use std::fs;

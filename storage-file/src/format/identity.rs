@@ -6,7 +6,7 @@ use bytes::{Buf, BufMut};
 use consensus_api::{Identity, StorageError, StoreId};
 
 use crate::disk::Folder;
-use crate::format::segment::{self, REMEDY, checksum};
+use crate::format::segment::{self, ASIDE, REMEDY, checksum};
 
 pub(crate) const FILE: &str = "IDENTITY";
 
@@ -41,8 +41,8 @@ pub(crate) fn create(
         .map_err(StorageError::io("cannot write", directory.path().join(FILE)))
 }
 
-fn read(directory: &dyn Folder) -> io::Result<Vec<u8>> {
-    let file = directory.open(FILE)?;
+fn read(directory: &dyn Folder, name: &str) -> io::Result<Vec<u8>> {
+    let file = directory.open(name)?;
     let mut bytes = vec![0; file.size()?.min(FILE_BYTES_MAX) as usize];
     file.read_at(&mut bytes, 0).map(|()| bytes)
 }
@@ -50,7 +50,7 @@ fn read(directory: &dyn Folder) -> io::Result<Vec<u8>> {
 /// Reads `IDENTITY` without comparing the owner. Fails if the file is damaged or has a newer version.
 pub(crate) fn owner(directory: &dyn Folder) -> Result<Owner, StorageError> {
     let path = directory.path().join(FILE);
-    let bytes = read(directory).map_err(StorageError::io("cannot read", &path))?;
+    let bytes = read(directory, FILE).map_err(StorageError::io("cannot read", &path))?;
     let Some((version, found)) = decode(&bytes) else {
         let problem = format!("its content is invalid, so the owner of the log is unknown; {REMEDY}");
         return Err(StorageError::Corrupt { file: path, offset: 0, problem });
@@ -80,7 +80,7 @@ pub(crate) fn check(directory: &dyn Folder, identity: &Identity) -> Result<(Stor
             "engine",
             found.engine,
             identity.engine.to_string(),
-            "enable that engine's feature, and name it with `.engine::<E>()` if you name any; its data moves to another engine with `change_engine`",
+            "start with that engine, in a program that was built with it; to move the data to another engine, restore a backup with `quorate restore --engine`",
         ),
     ];
     for (field, found, expected, remedy) in fields {
@@ -94,37 +94,44 @@ pub(crate) fn check(directory: &dyn Folder, identity: &Identity) -> Result<(Stor
 
 /// Returns the store ID without comparing the owner, or `None` if the file is missing or damaged.
 pub(crate) fn store_of(directory: &dyn Folder) -> Result<Option<StoreId>, StorageError> {
-    Ok(read_valid_owner(directory)?.map(|found| found.store))
+    Ok(read_valid_owner(directory, FILE)?.map(|found| found.store))
 }
 
 /// Returns the name of the engine that wrote the log, or `None` if the file is missing or will be rejected when the log is attached.
 pub(crate) fn engine_of(directory: &dyn Folder) -> Result<Option<String>, StorageError> {
-    Ok(read_valid_owner(directory)?.map(|found| found.engine))
+    if let Some(found) = read_valid_owner(directory, FILE)? {
+        return Ok(Some(found.engine));
+    }
+    // The log that replaces a quarantined log must have the same engine.
+    let names = directory.list().map_err(StorageError::io("cannot list", directory.path()))?;
+    let aside = names.iter().filter(|name| name.starts_with(FILE) && name.ends_with(ASIDE));
+    Ok(aside.filter_map(|name| read_valid_owner(directory, name).ok()?).map(|found| found.engine).next())
 }
 
 /// Returns the name of the cluster that the log belongs to, or `None` as [`engine_of`] does.
 pub(crate) fn cluster_of(directory: &dyn Folder) -> Result<Option<String>, StorageError> {
-    Ok(read_valid_owner(directory)?.map(|found| found.cluster))
+    Ok(read_valid_owner(directory, FILE)?.map(|found| found.cluster))
 }
 
-/// Returns the content of `IDENTITY`, or `None` if the file is missing, damaged or of a newer version.
-fn read_valid_owner(directory: &dyn Folder) -> Result<Option<Owner>, StorageError> {
-    match read(directory) {
+/// Returns the content of the identity file `name`, or `None` if the file is missing, damaged or of a newer version.
+fn read_valid_owner(directory: &dyn Folder, name: &str) -> Result<Option<Owner>, StorageError> {
+    match read(directory, name) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         read => {
-            let bytes = read.map_err(StorageError::io("cannot read", directory.path().join(FILE)))?;
+            let bytes = read.map_err(StorageError::io("cannot read", directory.path().join(name)))?;
             Ok(decode(&bytes).and_then(|(_, found)| found))
         }
     }
 }
 
 /// Decoded content of `IDENTITY`.
+#[derive(Debug)]
 pub(crate) struct Owner {
     pub(crate) store: StoreId,
     is_substitute: bool,
     pub(crate) node: u64,
     pub(crate) cluster: String,
-    engine: String,
+    pub(crate) engine: String,
 }
 
 /// Returns the format version and the content. The content is `None` for a newer version. Returns `None` if the file is damaged.

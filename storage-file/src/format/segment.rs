@@ -264,8 +264,11 @@ pub(crate) fn with_store_id(mut error: StorageError, store: Option<StoreId>) -> 
 }
 
 /// Remedy that ends every error message about a damaged log.
-pub(crate) const REMEDY: &str = "to rejoin the cluster without this log, open the directory with RecoveryMode::Quarantine; \
-                                 if no majority is left to readmit it, keep the directory: the data before the damage can be saved";
+pub(crate) const REMEDY: &str = "to rejoin the cluster without this log, run `quorate log quarantine` on its directory (the recovery mode Quarantine); \
+                                 if no majority is left to readmit it, keep the directory: `quorate log truncate` saves the data before the damage";
+
+/// File name suffix of a file that was set aside. The store ID precedes the suffix.
+pub(crate) const ASIDE: &str = "aside";
 
 /// Suffix of a temporary file. A complete file is renamed, and a start removes the remaining temporary files.
 pub(crate) const UNFINISHED: &str = ".new";

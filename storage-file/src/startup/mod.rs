@@ -1,6 +1,6 @@
 //! Attaches a log: recovers and validates the whole directory first, and only then changes files and starts the writer.
 
-mod set_aside;
+pub(crate) mod set_aside;
 pub(crate) mod validation;
 
 use consensus_api::{Identity, Recovered, StorageError};
@@ -25,15 +25,7 @@ pub(crate) fn attach(
     let Validated { store, is_substitute, recovery } = validation::validate(&*directory, identity, config)?;
     let RecoveredLog { logs, segments, spares, last, warnings } = recovery;
     if logs.is_shared() && !allows_groups {
-        let (found, expected) = ("with several groups".to_owned(), "a single node".to_owned());
-        let remedy = "open it with SharedFileLog, and start a Host on it";
-        return Err(StorageError::Foreign {
-            path: directory.path().to_owned(),
-            field: "a host",
-            found,
-            expected,
-            remedy,
-        });
+        return Err(has_groups(&*directory));
     }
     resync_tail(&*directory, &last)?;
     // Keep the first spare (a preallocated, unused segment file) if it has the configured size. Remove all other spares.
@@ -46,6 +38,13 @@ pub(crate) fn attach(
     *resources.shared.logs() = logs;
     let writer = Writer::start(resources, RecoveredSegments { store, segments, last, spare: spare_file })?;
     Ok((writer, recovered))
+}
+
+/// Returns the error for a directory with several groups that is opened as the log of a single node.
+pub(crate) fn has_groups(directory: &dyn Folder) -> StorageError {
+    let (found, expected) = ("with several groups".to_owned(), "a single node".to_owned());
+    let remedy = "only the program that runs these groups can use it";
+    StorageError::Foreign { path: directory.path().to_owned(), field: "a host", found, expected, remedy }
 }
 
 /// Rewrites and syncs the unconfirmed end of the last segment before the node acts on it.

@@ -8,11 +8,8 @@ use consensus_api::{StorageError, StoreId};
 use crate::disk::Folder;
 use crate::format::copy_guard;
 use crate::format::identity;
-use crate::format::segment;
+use crate::format::segment::{self, ASIDE};
 use crate::recovery;
-
-/// File name suffix of a file that was set aside. The store ID precedes the suffix.
-const ASIDE: &str = "aside";
 
 /// Sets all segments, `PLACE` (the file that detects copies) and `IDENTITY` aside.
 /// The snapshots stay: they are verified when read, and hold only committed entries.
@@ -27,6 +24,21 @@ pub(crate) fn whole_log(directory: &dyn Folder, store: StoreId) -> Result<(), St
             .chain(with_name(identity::FILE))
             .try_for_each(|name| directory.rename(name, &free_name(&names, name, store)))?;
         directory.sync()
+    };
+    set_aside().map_err(StorageError::io("cannot set aside the log in", directory.path()))
+}
+
+/// Sets the log aside without creating a new log. The next start finds no owner, and creates a log that replaces the files set aside.
+#[cfg(feature = "tool")]
+pub(crate) fn for_next_start(directory: &dyn Folder, store: StoreId) -> Result<(), StorageError> {
+    whole_log(directory, store)?;
+    let set_aside = || {
+        let snapshots = directory.folder(crate::snapshots::DIRECTORY)?;
+        let names = snapshots.list()?;
+        if names.iter().any(|name| name == identity::FILE) {
+            snapshots.rename(identity::FILE, &free_name(&names, identity::FILE, store))?;
+        }
+        snapshots.sync()
     };
     set_aside().map_err(StorageError::io("cannot set aside the log in", directory.path()))
 }

@@ -42,9 +42,7 @@ pub(crate) fn validate(
             // Until the new log exists, `snapshots/IDENTITY` shows that the directory had a log.
             create(directory, identity, true)?;
             let mut found = recover_or_create(directory, identity, config, None)?;
-            let error = error.to_string();
-            let cause = error.split(REMEDY).next().unwrap_or_default();
-            let cause = cause.trim_end_matches("; ").trim_end_matches(". Nothing was changed");
+            let cause = without_remedy(&error);
             let warning = format!(
                 "store {rejected_store} was set aside, because {cause}; {} takes its place",
                 found.store
@@ -73,6 +71,13 @@ pub(crate) fn validate(
     }
 }
 
+/// Returns the message of an error about a damaged log, up to its remedy.
+pub(crate) fn without_remedy(error: &StorageError) -> String {
+    let error = error.to_string();
+    let cause = error.split(REMEDY).next().unwrap_or_default();
+    cause.trim_end_matches("; ").trim_end_matches(". Nothing was changed").to_owned()
+}
+
 /// Returns whether `error` reports damaged data or a copied directory, the errors to which a recovery mode may apply.
 fn is_recoverable(error: &StorageError) -> bool {
     matches!(error, StorageError::Corrupt { .. } | StorageError::Foreign { field: copy_guard::FIELD, .. })
@@ -80,7 +85,7 @@ fn is_recoverable(error: &StorageError) -> bool {
 
 /// Returns whether `error` reports permanent data loss. Otherwise another version or setting can still read the log. If all nodes of a
 /// cluster quarantined such a log, no node could replicate it again.
-fn is_lost(error: &StorageError) -> bool {
+pub(crate) fn is_lost(error: &StorageError) -> bool {
     let StorageError::Corrupt { problem, .. } = error else { return false };
     !problem.contains(operation::NEWER) && !problem.contains(recovery::CHECKSUMS_MATCH)
 }

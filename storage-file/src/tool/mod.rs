@@ -1,7 +1,9 @@
-//! The program `quorate-log`, also available as `quorate log`: examines the log of a stopped node.
+//! The program `quorate-log`, also available as `quorate log`: examines and repairs the log of a stopped node.
 //!
-//! The tool changes nothing and needs no write permission, so it also works on a disk that was remounted read-only.
+//! A [`Command`] changes nothing and needs no write permission, so it also works on a disk that was remounted read-only. A [`Repair`]
+//! changes the directory. Each accepts a data directory whose log is in the subdirectory `log`.
 
+mod repair;
 mod report;
 
 use std::io::{self, IsTerminal, Write};
@@ -12,9 +14,41 @@ use clap::Subcommand;
 use consensus_api::{Entry, GroupId, StartError, StorageError};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
+pub use self::repair::Repair;
 use crate::inspect::{Inspection, NO_GROUP, Part, Verdict, entries_in};
+use crate::stopped::StoppedLog;
 
-/// Subcommands of `quorate-log`.
+/// All subcommands of `quorate-log`.
+#[derive(Subcommand, Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Action {
+    /// A subcommand that only reads.
+    #[command(flatten)]
+    Examine(Command),
+    /// A subcommand that changes the directory.
+    #[command(flatten)]
+    Repair(Repair),
+}
+
+impl Action {
+    /// Runs the subcommand like [`Command::run`].
+    pub fn run(&self, program: &str) -> ExitCode {
+        match self {
+            Self::Examine(command) => command.run(program),
+            Self::Repair(repair) => self.run_with(|error| print_error(program, error, repair.is_json())),
+        }
+    }
+
+    /// Runs the subcommand like [`Command::run_with`].
+    pub fn run_with(&self, report_error: impl FnOnce(&StartError)) -> ExitCode {
+        match self {
+            Self::Examine(command) => command.run_with(report_error),
+            Self::Repair(repair) => exit_code(repair.execute(), report_error),
+        }
+    }
+}
+
+/// The subcommands that examine a log.
 #[derive(Subcommand, Clone, PartialEq, Eq, Debug)]
 pub enum Command {
     /// Checks whether a node would start from the log in this directory, and shows what the node would report.
@@ -61,13 +95,7 @@ impl Command {
     /// `program`.
     pub fn run(&self, program: &str) -> ExitCode {
         let json = matches!(self, Self::Verify { json: true, .. } | Self::Inspect { json: true, .. });
-        self.run_with(|error| {
-            if json {
-                eprintln!("{}", serde_json::json!({ "error": error.to_string() }));
-            } else {
-                eprintln!("{program}: {error}");
-            }
-        })
+        self.run_with(|error| print_error(program, error, json))
     }
 
     /// Runs the command like [`run`](Self::run), but passes an error to `report_error` instead of printing it.
@@ -79,15 +107,33 @@ impl Command {
             }
             Self::Export { folder, group } => export(folder, GroupId(*group)),
         };
-        match result {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(error) if is_broken_pipe(&error) => ExitCode::from(BROKEN_PIPE_EXIT_CODE),
-            Err(error) => {
-                report_error(&error);
-                ExitCode::from(if is_rejection(&error) { 1 } else { 2 })
-            }
+        exit_code(result, report_error)
+    }
+}
+
+fn print_error(program: &str, error: &StartError, json: bool) {
+    if json {
+        eprintln!("{}", serde_json::json!({ "error": error.to_string() }));
+    } else {
+        eprintln!("{program}: {error}");
+    }
+}
+
+/// Reports the error of a subcommand, if any, and returns the exit code.
+fn exit_code(result: Result<(), StartError>, report_error: impl FnOnce(&StartError)) -> ExitCode {
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) if is_broken_pipe(&error) => ExitCode::from(BROKEN_PIPE_EXIT_CODE),
+        Err(error) => {
+            report_error(&error);
+            ExitCode::from(if is_rejection(&error) { 1 } else { 2 })
         }
     }
+}
+
+/// Opens the log in `directory`, or in its subdirectory `log`.
+fn open(directory: &Path) -> Result<Inspection, StorageError> {
+    Inspection::open(StoppedLog::locate(directory).as_deref().unwrap_or(directory))
 }
 
 /// Exit code of a process killed by SIGPIPE, as most programs are when their output pipe is closed.
@@ -134,7 +180,7 @@ fn verify_with_progress(log: &Inspection) -> Result<Verdict, StartError> {
 }
 
 fn verify(directory: &Path, is_copy: bool, json: bool) -> Result<(), StartError> {
-    let log = Inspection::open(directory)?;
+    let log = open(directory)?;
     let verdict = verify_with_progress(&log)?;
     // Recovery does not verify each entry's own checksum, but reading the entries does.
     let groups = verdict.groups().map(|(group, ..)| group);
@@ -153,7 +199,7 @@ fn inspect(
     records: bool,
     json: bool,
 ) -> Result<(), StartError> {
-    let log = Inspection::open(directory)?;
+    let log = open(directory)?;
     let bar = bar_beside_lines(log.bytes()?, BYTES_TEMPLATE);
     log.walk_group(group, batches, |part| match part {
         Part::Segment(segment) => print(&report::segment(&segment, json)),
@@ -172,7 +218,7 @@ fn inspect(
 }
 
 fn export(directory: &Path, group: GroupId) -> Result<(), StartError> {
-    let log = Inspection::open(directory)?;
+    let log = open(directory)?;
     let verdict = verify_with_progress(&log)?;
     let (.., summary) = verdict.groups().find(|(found, ..)| *found == group).ok_or(NO_GROUP)?;
     let bar = bar_beside_lines(entries_in(summary), ENTRIES_TEMPLATE);

@@ -235,10 +235,7 @@ fn small_entry_corrupted_in_memory_triggers_quarantine() {
     let (disk, store) = log_with_corrupted_entry(40);
     let (log, _) = open(&disk, inline_config()).unwrap();
     let refusal = read_all(&log).unwrap_err().to_string();
-    assert!(
-        refusal.contains("RecoveryMode::Quarantine") && refusal.contains(&store.to_string()),
-        "{refusal}"
-    );
+    assert!(refusal.contains("quorate log quarantine") && refusal.contains(&store.to_string()), "{refusal}");
     drop(log);
     let confirmed = RecoveryMode::Quarantine;
     let (_, replacement) = open(&disk, inline_config().confirmed(confirmed)).unwrap();

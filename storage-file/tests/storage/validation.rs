@@ -42,10 +42,7 @@ fn aside_files(disk: &SimulatedDisk) -> Vec<Vec<u8>> {
 fn damaged_log_is_replaced_only_with_quarantine() {
     let (disk, store) = damaged(1);
     let refusal = open(&disk, inline_config()).unwrap_err().to_string();
-    assert!(
-        refusal.contains(&store.to_string()) && refusal.contains("RecoveryMode::Quarantine"),
-        "{refusal}"
-    );
+    assert!(refusal.contains(&store.to_string()) && refusal.contains("quorate log quarantine"), "{refusal}");
     assert!(aside_files(&disk).is_empty());
     let (mut log, recovered) = open(&disk, with_mode(RecoveryMode::Quarantine)).unwrap();
     assert!(recovered.store != store && recovered.is_substitute);
@@ -269,7 +266,7 @@ fn renumbering_file_system_is_named_in_error() {
     let config = inline_config();
     let refused = attach(config).unwrap_err().to_string();
     let is_reported =
-        ["other numbers at any time", "`FileLogConfig::files_renumbered`"].map(|it| refused.contains(it));
+        ["other numbers at any time", "quorate log accept-moved"].map(|it| refused.contains(it));
     assert_eq!(is_reported, [true; 2], "{refused}");
     attach(config.files_renumbered(true)).unwrap();
 }

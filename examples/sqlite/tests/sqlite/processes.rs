@@ -41,6 +41,7 @@ type Calls = Arc<Mutex<Vec<(String, String)>>>;
 
 struct Cluster {
     members: BTreeMap<usize, Process>,
+    name: String,
     engine: &'static str,
     /// The ports for members, for clients and for the feed, of 4 members each.
     ports: [u16; 12],
@@ -85,8 +86,15 @@ impl Cluster {
         fs::write(directory.path().join("secret"), "a secret that all members share").unwrap();
         create_database(&directory.path().join("initial"), INITIAL);
         let webhook = receive_webhook(calls.clone()).await;
-        let mut cluster =
-            Self { members: BTreeMap::new(), engine, ports: free_ports(), webhook, calls, directory };
+        let mut cluster = Self {
+            members: BTreeMap::new(),
+            name: cluster_name(),
+            engine,
+            ports: free_ports(),
+            webhook,
+            calls,
+            directory,
+        };
         (1..=3).for_each(|id| cluster.start_member(id));
         cluster
     }
@@ -104,6 +112,8 @@ impl Cluster {
         program.current_dir(self.directory.path()).args([
             "--secret",
             "secret",
+            "--cluster",
+            &self.name,
             "--members",
             &self.list(1, 3),
         ]);
@@ -126,13 +136,47 @@ impl Cluster {
         String::from_utf8(output.stdout).unwrap()
     }
 
+    /// Runs `quorate` against member 1, and returns its output.
+    async fn quorate(&self, arguments: &str) -> String {
+        let mut quorate = tokio::process::Command::new(tests::programs::operator_tool());
+        quorate.current_dir(&self.directory).args([
+            "--secret-file",
+            "secret",
+            "--endpoint",
+            &self.address(1, 1),
+        ]);
+        let output = quorate.args(arguments.split(' ')).output().await.unwrap();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    }
+
+    /// Kills all members, and renames the directory of member 1 to `survivor`. The other directories are lost.
+    fn lose_majority(&mut self, survivor: &str) {
+        self.members.clear();
+        let path = |name| self.directory.path().join(name);
+        fs::rename(path("1"), path(survivor)).unwrap();
+        ["2", "3"].map(path).iter().try_for_each(fs::remove_dir_all).unwrap();
+    }
+
+    /// Starts a new cluster, after `quorate` has created each member with `command`, in which `{id}` stands for the member's ID.
+    async fn start_anew(&mut self, name: &str, command: &str) {
+        self.name = format!("{name}-{}", cluster_name());
+        for id in 1..=3 {
+            let command = command.replace("{id}", &id.to_string());
+            let done = self
+                .quorate(&format!("{command} --new-cluster {} --initial-members 1,2,3 --id {id}", self.name))
+                .await;
+            assert!(done.contains("Done:"), "{done}");
+            self.start_member(id);
+        }
+    }
+
     fn secret(&self) -> Secret {
         Secret::from_file(self.directory.path().join("secret")).unwrap()
     }
 
     fn client(&self, ids: impl IntoIterator<Item = usize>) -> Client<OnDisk<Sqlite>> {
         let members: Vec<_> = ids.into_iter().map(|id| (id as u64, self.address(1, id))).collect();
-        let members = Remote::members_with_secret(cluster_name(), members, self.secret());
+        let members = Remote::members_with_secret(self.name.clone(), members, self.secret());
         Client::with_config(members, ClientConfig::default().request_timeout(TIMEOUT))
     }
 
@@ -328,4 +372,49 @@ async fn multi_paxos_cluster_under_kills_applies_each_transaction_once() {
 #[tokio::test]
 async fn paxos_cluster_under_kills_applies_each_transaction_once() {
     members_survive_kills("paxos").await;
+}
+
+async fn database_is_recovered_and_restored(engine: &'static str) {
+    let mut cluster = Cluster::start(engine).await;
+    let add = async |cluster: &Cluster, amount: i64| {
+        let sql = format!("UPDATE accounts SET balance = balance + {amount} WHERE id = 1 RETURNING balance");
+        value(cluster.client([1]).execute(&transaction(&[&sql])).await.unwrap())
+    };
+    assert_eq!(add(&cluster, 1).await, 1.into());
+    assert!(cluster.quorate("backup backup").await.contains("backup of cluster"));
+    assert!(cluster.quorate("snapshot").await.contains("covers everything"));
+    assert_eq!(add(&cluster, 10).await, 11.into());
+    cluster.lose_majority("survivor");
+
+    let shown = cluster.quorate("recover survivor").await;
+    let accepted = format!("--accept-loss-of {}", shown.split_whitespace().next_back().unwrap());
+    let refused =
+        cluster.quorate(&format!("recover survivor/log {accepted} --new-cluster new --into 1")).await;
+    assert!(refused.contains("holds only the log of a state on disk"), "{refused}");
+    cluster.start_anew("second", &format!("recover survivor {accepted} --into {{id}}")).await;
+    assert_eq!(add(&cluster, 100).await, 111.into());
+    cluster.members.clear();
+    (1..=3).for_each(|id| cluster.start_member(id));
+    assert_eq!(add(&cluster, 100).await, 211.into());
+    assert_replicas_are_equal(&cluster).await;
+
+    cluster.lose_majority("unused");
+    cluster.start_anew("third", "restore backup --into {id}/log").await;
+    assert_eq!(add(&cluster, 1000).await, 1001.into());
+    assert_replicas_are_equal(&cluster).await;
+}
+
+#[tokio::test]
+async fn raft_database_is_recovered_and_restored_offline() {
+    database_is_recovered_and_restored("raft").await;
+}
+
+#[tokio::test]
+async fn multi_paxos_database_is_recovered_and_restored_offline() {
+    database_is_recovered_and_restored("multi-paxos").await;
+}
+
+#[tokio::test]
+async fn paxos_database_is_recovered_and_restored_offline() {
+    database_is_recovered_and_restored("paxos").await;
 }

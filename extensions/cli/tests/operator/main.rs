@@ -8,6 +8,7 @@ mod files;
 mod groups;
 mod json;
 mod listeners;
+mod offline;
 mod problems;
 mod runbook;
 mod status;

@@ -7,7 +7,7 @@ use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Command, Stdio, id};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use quorate::Client;
@@ -25,6 +25,9 @@ use crate::{QUORATE, TIMEOUT};
 const SECRET: &str = "what the service's clients know";
 const PASSWORD: &str = "what-readers-of-the-page-know";
 
+/// The number of deployments that this process has created.
+static DEPLOYMENTS: AtomicU16 = AtomicU16::new(0);
+
 /// The running processes of the example service, and their working directory.
 struct Deployment {
     nodes: BTreeMap<u64, Process>,
@@ -39,8 +42,9 @@ impl Deployment {
         write(directory.path().join("operator.secret"), "what only operators know").unwrap();
         write(directory.path().join("members.secret"), "what only the members know").unwrap();
         write(directory.path().join("page.secret"), format!("{PASSWORD}\n")).unwrap();
-        // Below the range of ephemeral ports.
-        let ranges = (0..400).map(|range| 10_000 + 50 * ((id() as u16 + range) % 400));
+        // Below the range of ephemeral ports. The tests of one process begin their search far apart.
+        let first = id() as u16 % 400 + 100 * DEPLOYMENTS.fetch_add(1, Relaxed);
+        let ranges = (0..400).map(|range| 10_000 + 50 * ((first + range) % 400));
         let is_free =
             |first: &u16| (*first..first + 30).all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok());
         Self { directory, first_port: ranges.into_iter().find(is_free).unwrap(), nodes: BTreeMap::new() }
@@ -68,7 +72,7 @@ impl Deployment {
     }
 
     /// Runs `quorate` repeatedly until it succeeds and its output contains `wanted`.
-    fn quorate(&self, nodes: &[u64], arguments: &str, wanted: &str) {
+    fn quorate(&self, nodes: &[u64], arguments: &str, wanted: &str) -> String {
         let endpoints: Vec<_> = nodes.iter().map(|id| self.address(id + 10)).collect();
         let begun = Instant::now();
         loop {
@@ -81,7 +85,7 @@ impl Deployment {
             let ended = ended.unwrap();
             let output = [ended.stdout, ended.stderr].map(|text| String::from_utf8(text).unwrap()).concat();
             if ended.status.success() && output.contains(wanted) {
-                return;
+                return output;
             }
             assert!(begun.elapsed() < TIMEOUT, "quorate {arguments}: {output}");
             std::thread::sleep(Duration::from_millis(200));
@@ -176,10 +180,11 @@ fn runbook_under_load_loses_no_acknowledged_write() {
     deployment.quorate(&[1, 3, 4], "backup counters.backup", "");
 
     for id in [1, 3, 4, 5] {
+        deployment.quorate(&[1, 3, 4, 5], &format!("wait {id}"), "");
         deployment.kill(id, "-TERM");
         deployment.start("counters", id, if id > 3 { &["join"] } else { &[] });
-        deployment.quorate(&[1, 3, 4, 5], "status", "No problems.");
     }
+    deployment.quorate(&[1, 3, 4, 5], "wait", "");
     stop.store(true, Relaxed);
     let (acknowledged, unknown) = runtime.block_on(incrementer).unwrap();
     let counted = runtime.block_on(async { deployment.client("counters").query(&()).await.unwrap() });
@@ -194,6 +199,40 @@ fn runbook_under_load_loses_no_acknowledged_write() {
     deployment.quorate(&[1, 2, 3], "status", "No problems.");
     let restored = runtime.block_on(async { deployment.client("counters-2").query(&()).await.unwrap() });
     assert!(before > 0 && (before..=counted).contains(&restored), "{before}, {restored}, {counted}");
+}
+
+#[test]
+fn recovery_and_restore_need_no_support_from_service() {
+    let (mut deployment, runtime) = (Deployment::new(), Runtime::new().unwrap());
+    let add = |deployment: &Deployment, cluster, amount| {
+        runtime.block_on(async { deployment.client(cluster).execute(&amount).await.unwrap() })
+    };
+    (1..=3).for_each(|id| deployment.start("counters", id, &[]));
+    deployment.quorate(&[1, 2, 3], "wait", "");
+    assert_eq!(add(&deployment, "counters", 1), 1);
+    deployment.quorate(&[1, 2, 3], "backup counters.backup", "");
+    assert_eq!(add(&deployment, "counters", 10), 11);
+    // A backup from node 1 waits until that node has the last write.
+    deployment.quorate(&[1], "backup current.backup", "");
+    deployment.kill(1, "-TERM");
+    deployment.nodes.clear();
+
+    let shown = deployment.quorate(&[], "recover counters/1", "Nothing was done.");
+    let store = shown.split_whitespace().next_back().unwrap();
+    let recover =
+        format!("recover counters/1 --new-cluster counters-2 --into counters-2/1 --accept-loss-of {store}");
+    let restore = "restore counters.backup --new-cluster counters-3 --into counters-3/1";
+    for (command, cluster, count) in [(&*recover, "counters-2", 11), (restore, "counters-3", 1)] {
+        deployment.quorate(&[], command, "quorate add ID HOST:PORT");
+        deployment.start(cluster, 1, &[]);
+        for id in [2, 3] {
+            deployment.start(cluster, id, &["join"]);
+            deployment.quorate(&[1], &format!("add {id} {}", deployment.address(id)), "with a vote");
+        }
+        deployment.kill(1, "-TERM");
+        assert_eq!(add(&deployment, cluster, 100), count + 100);
+        deployment.nodes.clear();
+    }
 }
 
 #[test]

@@ -116,6 +116,8 @@ async fn backup_and_catch_up_show_progress_bars() {
     let mut terminal =
         Terminal::run_until_shown(&endpoints, &format!("{backup} --overwrite"), " B of ").await;
     assert!(terminal.shows("backup of cluster counters").await);
+    assert!(Terminal::run(&endpoints, "backup -").shows("redirect standard output").await);
+    assert!(Terminal::run(&endpoints, "restore -").shows("redirect standard input").await);
 
     network.isolate(4);
     let mut terminal = Terminal::run_until_shown(&endpoints, "add 4 127.0.0.1:7004", " entries behind").await;

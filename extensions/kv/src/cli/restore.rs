@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use quorate::admin::NewCluster;
-use quorate::backup::restore_backup;
-use quorate::engine::Engine;
-use quorate::{FileLog, NodeId};
+use quorate::NodeId;
+use quorate::admin::EngineKind;
+use quorate::backup::OpenBackup;
+use quorate::offline::{self, NewMember};
 use tokio::fs::File;
 
 use crate::console;
@@ -43,36 +43,46 @@ pub(crate) struct Restore {
 
 /// Creates the new member's log from the backup. An error names the fault of the backup or the directory, and the remedy.
 pub(crate) async fn run(options: &Restore) -> Result<(), String> {
-    match options.engine {
-        None => run_with::<quorate::engine::DefaultEngine>(options).await,
+    let engine = match options.engine {
+        None => EngineKind::of::<quorate::engine::DefaultEngine>(),
         #[cfg(feature = "__raft")]
-        Some(EngineChoice::Raft) => run_with::<quorate::Raft>(options).await,
+        Some(EngineChoice::Raft) => EngineKind::of::<quorate::Raft>(),
         #[cfg(feature = "__multi-paxos")]
-        Some(EngineChoice::MultiPaxos) => run_with::<quorate::MultiPaxos>(options).await,
+        Some(EngineChoice::MultiPaxos) => EngineKind::of::<quorate::MultiPaxos>(),
         #[cfg(feature = "__paxos")]
-        Some(EngineChoice::Paxos) => run_with::<quorate::Paxos>(options).await,
-    }
-}
-
-async fn run_with<E: Engine>(options: &Restore) -> Result<(), String> {
+        Some(EngineChoice::Paxos) => EngineKind::of::<quorate::Paxos>(),
+    };
     let read_error =
         |error| format!("cannot read {}: {error}; correct its path or its rights", options.backup.display());
-    let backup = File::open(&options.backup).await.map_err(read_error)?;
-    let members =
-        if options.initial_members.is_empty() { vec![options.id] } else { options.initial_members.clone() };
-    let new =
-        NewCluster { name: options.new_cluster.clone(), members: members.into_iter().map(NodeId).collect() };
-    let node = NodeId(options.id);
-    let log = FileLog::open(&options.into).map_err(|error| error.to_string())?;
-    let restored =
-        restore_backup::<E, _>(&options.cluster, backup, &new, (node, log), Store::default()).await;
+    let file = File::open(&options.backup).await.map_err(read_error)?;
+    let backup = OpenBackup::open(file).await.map_err(|error| error.to_string())?;
+    backup.check_cluster(&options.cluster).map_err(|error| format!("{error} with --cluster"))?;
+    let members = options.initial_members.iter().copied().map(NodeId);
+    let member = NewMember::new(&options.new_cluster, NodeId(options.id), members, &options.into);
+    let restored = offline::restore(backup, engine, &member, Store::default()).await;
     let (keys, _) = restored.map_err(|error| error.to_string())?.counts();
     console::print(format_args!(
-        "Done: {} is the data directory of node {node} of cluster {}. Number of keys: {keys}.",
+        "Done: {} is the data directory of node {} of cluster {}. Number of keys: {keys}.\n{}",
         options.into.display(),
-        new.name
+        member.node,
+        member.cluster.name,
+        next_steps(&member, engine)
     ));
     Ok(())
+}
+
+/// Returns the operator's steps after a restore or a recovery, with the command lines of kv.
+pub(super) fn next_steps(member: &NewMember, engine: EngineKind) -> String {
+    let peers: Vec<_> = member.cluster.members.iter().map(|id| format!("{id}=HOST:PORT")).collect();
+    let cluster = format!("--cluster {} --engine {}", member.cluster.name, engine.name);
+    let addresses = format!("--listen HOST:PORT --peer-listen HOST:PORT --peer {}", peers.join(","));
+    let start =
+        format!("kv node {cluster} --id {} --data {} {addresses}", member.node, member.directory.display());
+    member.next_steps(
+        engine,
+        &start,
+        &format!("kv join {cluster} --id ID --data DIR {addresses},ID=HOST:PORT"),
+    )
 }
 
 #[cfg(test)]
@@ -80,8 +90,8 @@ mod tests {
     use std::{env, fs, process};
 
     use clap::Parser;
-    use quorate::Node;
     use quorate::local::LocalNetwork;
+    use quorate::{FileLog, Node};
 
     use super::*;
     use crate::cli::options::{Options, Subcommand};

@@ -1,9 +1,11 @@
-//! A backup through the client port, and `kv restore`.
+//! A backup through the client port, and its restore by `kv restore` and by `quorate restore`.
 
 use std::fs;
+use std::process::Command;
 
 use quorate::admin::AdminClient;
 use quorate::client::Secret;
+use tests::programs;
 
 use crate::files::Files;
 use crate::processes::{Cluster, MEMBERS, kv, output_of, wait_for};
@@ -27,7 +29,8 @@ fn restore_after_cluster_loss_bootstraps_new_cluster() {
     cluster.kill_all();
     for id in MEMBERS {
         fs::remove_dir_all(cluster.data(id)).expect("the path exists");
-        let mut restore = kv();
+        // The initial members compare their states, so both programs must yield the same result.
+        let mut restore = if id == 1 { kv() } else { Command::new(programs::operator_tool()) };
         restore.args([
             "restore",
             &backup,
@@ -40,7 +43,8 @@ fn restore_after_cluster_loss_bootstraps_new_cluster() {
         ]);
         let output =
             output_of(restore.args(crate::processes::engine_option()).arg("--into").arg(cluster.data(id)));
-        assert!(output.as_ref().is_ok_and(|output| output.ends_with("Number of keys: 1.")), "{output:?}");
+        let expected = if id == 1 { "keys: 1.\nNext steps:" } else { "the cluster name kv-2" };
+        assert!(output.as_ref().is_ok_and(|output| output.contains(expected)), "{output:?}");
     }
     cluster.add_options(&["--cluster", "kv-2"]);
     MEMBERS.into_iter().for_each(|id| cluster.start_member(id));

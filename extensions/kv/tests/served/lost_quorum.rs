@@ -2,18 +2,19 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
-use tests::selected;
+use tests::{programs, selected};
 
 use crate::processes::kv;
-use crate::processes::{Cluster, MEMBERS, output_of};
+use crate::processes::{Cluster, MEMBERS, output_of, wait_for};
 
 /// Runs `kv unsafely-recover` on the data directory of member 1.
 fn recover(data: &Path, words: &[&str]) -> Result<String, String> {
     output_of(kv().args(["unsafely-recover", "--id", "1", "--data"]).arg(data).args(words))
 }
 
-fn copy_directory(from: &Path, to: &Path) {
+pub(crate) fn copy_directory(from: &Path, to: &Path) {
     fs::create_dir(to).unwrap();
     for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
         let to = to.join(entry.file_name());
@@ -85,4 +86,54 @@ fn recovery_from_one_disk_serves_and_grows_to_three_members() {
     let recovered = cluster.contents(2);
     assert_eq!(recovered.len(), contents.len() + 1);
     assert!(contents.iter().all(|(key, value)| recovered.get(key) == Some(value)), "{recovered:?}");
+}
+
+/// Initial members compare their states and their sessions. So the cluster starts only if both programs yield the same result.
+#[test]
+fn recovery_by_quorate_equals_recovery_by_kv() {
+    let mut cluster = Cluster::start_with(&["--client-listen", "{sessions}"]);
+    for key in ["in the snapshot", "in the log"] {
+        output_of(cluster.session_client().args(["INCR", key])).unwrap();
+        if key == "in the snapshot" {
+            cluster.assert_converged();
+            cluster.admin(1, &["snapshot"]).unwrap();
+        }
+    }
+    // The entries after the snapshot need several reads.
+    (0..6).for_each(|number| cluster.set(1, &number.to_string(), &"v".repeat(400_000)));
+    cluster.assert_converged();
+    let contents = cluster.contents(1);
+    cluster.kill_all();
+    let survivor = cluster.data(1).with_file_name("left-of-1");
+    fs::rename(cluster.data(1), &survivor).unwrap();
+    let quorate = |words: &[&str]| {
+        output_of(Command::new(programs::operator_tool()).arg("recover").arg(&survivor).args(words))
+    };
+    let shown = quorate(&[]).unwrap();
+    assert_eq!(shown, recover(&survivor, &[]).unwrap());
+    let store = shown.rsplit(' ').next().unwrap();
+    for id in MEMBERS {
+        let (data, id) = (cluster.data(id), id.to_string());
+        drop(fs::remove_dir_all(&data));
+        let new = [
+            "--new-cluster",
+            "kv-2",
+            "--initial-members",
+            "1,2,3",
+            "--accept-loss-of",
+            store,
+            "--into",
+            data.to_str().unwrap(),
+        ];
+        let done =
+            if id == "1" { recover(&survivor, &new) } else { quorate(&[&new[..], &["--id", &id]].concat()) };
+        assert!(done.as_ref().is_ok_and(|done| done.contains("Next steps:")), "{done:?}");
+    }
+    cluster.add_options(&["--cluster", "kv-2"]);
+    // A restart between the replay and the bootstrap applies nothing twice.
+    cluster.start_member(2);
+    cluster.kill(2);
+    MEMBERS.into_iter().for_each(|id| cluster.start_member(id));
+    wait_for("the new cluster", || cluster.query::<String>(3, &["GET", "in the log"]).ok());
+    assert!(MEMBERS.into_iter().all(|id| cluster.contents(id) == contents));
 }

@@ -30,6 +30,7 @@ mod processes;
 mod proxy;
 mod read_levels;
 mod refusals;
+mod repairs;
 mod replacement;
 mod rotation;
 mod status_page;

@@ -121,7 +121,7 @@ fn member_with_damaged_log_rejoins_automatically() {
     );
 }
 
-fn flip_a_bit_of(value: &str, directory: &Path) {
+pub(crate) fn flip_a_bit_of(value: &str, directory: &Path) {
     for path in
         std::fs::read_dir(directory).unwrap().map(|item| item.unwrap().path()).filter(|path| path.is_file())
     {

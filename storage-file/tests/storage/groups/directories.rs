@@ -43,7 +43,7 @@ fn file_log_rejects_shared_directory_without_changes() {
             let refusal = open(&disk, inline_config().confirmed(confirmed)).unwrap_err();
             assert!(matches!(refusal, StorageError::Foreign { .. }), "{refusal}");
             let words =
-                "belongs to a host with several groups, not a single node; open it with SharedFileLog";
+                "belongs to a host with several groups, not a single node; only the program that runs";
             assert!(refusal.to_string().contains(words), "{refusal}");
         }
         assert!(contents(&disk) == before);

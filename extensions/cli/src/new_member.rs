@@ -1,0 +1,126 @@
+//! [`NewMemberOptions`]: the options and the output that `restore --into` and `recover` share.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use quorate::NodeId;
+use quorate::admin::{EngineKind, Membership};
+use quorate::offline::{NewMember, check_empty};
+use serde_json::{Value, json};
+use storage_file::StoppedLog;
+
+use crate::options::{Options, node_id};
+use crate::text::printable;
+
+/// The new cluster, and the member of it whose directory is created.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+pub(crate) struct NewMemberOptions {
+    /// The data directory of the new member, on this machine. It must be empty or missing
+    #[arg(long, value_name = "DIR", requires = "new_cluster")]
+    pub(crate) into: Option<PathBuf>,
+    /// The name of the new cluster, which must differ from the old name
+    #[arg(long, value_name = "NAME", requires = "into")]
+    new_cluster: Option<String>,
+    /// The ID of the new member. By default 1 in a restore, and the survivor's ID in a recovery
+    #[arg(long, value_parser = node_id, requires = "into")]
+    id: Option<NodeId>,
+    /// All initial members of the new cluster, such as 1,2,3. Run the command for each of them, from the same source. By default the
+    /// cluster starts with a single member, and the others are added later
+    #[arg(long, value_name = "IDS", value_delimiter = ',', value_parser = listed_id, requires = "into")]
+    initial_members: Vec<NodeId>,
+}
+
+fn listed_id(text: &str) -> Result<NodeId, String> {
+    node_id(text.trim())
+}
+
+impl NewMemberOptions {
+    /// Returns the member whose log is to be created in `directory`. `old` is the membership of the old cluster.
+    pub(crate) fn member(
+        &self,
+        directory: &Path,
+        default_id: NodeId,
+        engine: EngineKind,
+        old: &Membership,
+    ) -> Result<NewMember, String> {
+        if self.initial_members.is_empty() && !engine.capabilities.membership_change {
+            return Err(format!(
+                "the engine {} cannot add members later; name all members with --initial-members {}, and run this command for each of \
+                 them with its --id",
+                engine.name,
+                list(old.voters())
+            ));
+        }
+        let name = self.new_cluster.as_deref().unwrap_or_default().trim();
+        let member = NewMember::new(
+            name,
+            self.id.unwrap_or(default_id),
+            self.initial_members.iter().copied(),
+            directory,
+        );
+        if !member.cluster.members.contains(&member.node) {
+            return Err(format!(
+                "--initial-members does not name node {}; choose one of them with --id",
+                member.node
+            ));
+        }
+        // The restore or the recovery judges an existing log, which an interrupted attempt may have left.
+        if let Some(into) =
+            self.into.as_ref().filter(|into| StoppedLog::locate(into).as_deref() != Some(directory))
+        {
+            check_empty(into).map_err(|error| error.to_string())?;
+        }
+        Ok(member)
+    }
+}
+
+/// Refuses `--group`, because a new cluster consists of single nodes.
+pub(crate) fn check_no_group(options: &Options) -> Result<(), String> {
+    match options.group {
+        None | Some(0) => Ok(()),
+        Some(_) => {
+            Err("this command begins a new cluster, not a group of a host; leave out --group".to_owned())
+        }
+    }
+}
+
+fn list(ids: &[NodeId]) -> String {
+    ids.iter().map(NodeId::to_string).collect::<Vec<_>>().join(",")
+}
+
+/// Returns the text that reports a new member with the entries up to `last`, and says how to go on. `state` is its state directory.
+pub(crate) fn done_text(member: &NewMember, engine: EngineKind, last: u64, state: Option<&Path>) -> String {
+    let (name, directory) = (&member.cluster.name, member.directory.display());
+    let state = state.map(|state| format!(", the state directory {}", state.display())).unwrap_or_default();
+    let start = format!(
+        "give the service the cluster name {name}, the node ID {}, the initial members {}, the engine {}{state} and the log directory \
+         {directory}.",
+        member.node,
+        list(&member.cluster.members),
+        engine.name
+    );
+    let join = format!("give the service the cluster name {name}, and let it join.");
+    printable_lines(&format!(
+        "Done: {directory} holds the log of node {} of cluster {name}, with every entry up to {last}.\n{}\n\
+         `quorate status` must then show a log up to entry {last} or later. If it shows less, the service has opened another directory.",
+        member.node,
+        member.next_steps(engine, &start, &join)
+    ))
+}
+
+/// Returns the JSON object that reports a new member.
+pub(crate) fn done_json(member: &NewMember, engine: EngineKind, state: Option<&Path>) -> Value {
+    json!({
+        "cluster": member.cluster.name,
+        "node": member.node.to_string(),
+        "initial_members": member.cluster.members.iter().map(NodeId::to_string).collect::<Vec<_>>(),
+        "engine": engine.name.0,
+        "log_directory": member.directory.display().to_string(),
+        "state_directory": state.map(|state| state.display().to_string()),
+    })
+}
+
+/// Escapes the control characters in each line of `text`, and ends each line with a line feed.
+pub(crate) fn printable_lines(text: &str) -> String {
+    text.lines().map(|line| printable(line) + "\n").collect()
+}

@@ -1,0 +1,124 @@
+//! The command `recover`: bootstraps a new cluster from the data directory of a surviving member, without the service.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use quorate::NodeId;
+use quorate::offline::{DatabaseCopy, Survivor};
+use serde_json::{Value, json};
+
+use crate::failure::Failure;
+use crate::new_member::{self, NewMemberOptions, printable_lines};
+use crate::options::Options;
+use crate::print;
+
+/// The subdirectory for a state on disk, in a data directory whose log is in a subdirectory too.
+const STATE: &str = "state";
+/// The file beside the log of a member of `quorate-etcd`.
+const ETCD_ORIGIN: &str = "origin.json";
+
+/// The options of `recover`.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+#[command(mut_arg("into", |into| into.requires("accept_loss_of")))]
+pub(crate) struct Settings {
+    /// The data directory of a stopped member, on this machine. It is not changed
+    #[arg(value_name = "DIR")]
+    directory: PathBuf,
+    #[command(flatten)]
+    new: NewMemberOptions,
+    /// Accept the possible loss of data, for the disk with this store ID only. Without this option, the possible loss is only shown
+    #[arg(long, value_name = "STORE", requires = "into")]
+    accept_loss_of: Option<String>,
+    /// The survivor's directory of a state on disk, unless the log is in DIR/log and the state in DIR/state
+    #[arg(long, value_name = "DIR", requires = "state_into")]
+    state: Option<PathBuf>,
+    /// The new member's directory of a state on disk. It must be empty or missing
+    #[arg(long, value_name = "DIR", requires_all = ["state", "into"])]
+    state_into: Option<PathBuf>,
+}
+
+/// Prints what the survivor holds and what may be lost. Creates the new member's directory if the operator has accepted the loss.
+pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Failure> {
+    new_member::check_no_group(options)?;
+    let survivor = Survivor::open(&settings.directory).await.map_err(|error| error.to_string())?;
+    check_service(&survivor, options)?;
+    let (mut json, description) = (describe(&survivor), printable_lines(&survivor.to_string()));
+    let (Some(into), Some(accepted)) = (&settings.new.into, &settings.accept_loss_of) else {
+        let text = format!(
+            "{description}Nothing was done. To bootstrap a cluster from it: --new-cluster NAME --into EMPTY-DIRECTORY --accept-loss-of {}\n",
+            survivor.log().store()
+        );
+        return Ok(print(&if options.json { format!("{json}\n") } else { text })?);
+    };
+    let (log, state) = settings.layout(&survivor, into)?;
+    let (engine, last) = (survivor.engine(), survivor.log().last().0);
+    let member = settings.new.member(&log, survivor.node(), engine, survivor.log().membership())?;
+    let database = state.as_ref().map(|(from, to)| DatabaseCopy::new(from, to));
+    let recovered = survivor.unsafe_bootstrap_deferred(&member, accepted, database.as_ref()).await;
+    recovered.map_err(|error| error.to_string())?;
+    let state = state.as_ref().map(|(_, to)| to.as_path());
+    json["new"] = new_member::done_json(&member, engine, state);
+    let text = description + &new_member::done_text(&member, engine, last, state);
+    print(&if options.json { format!("{json}\n") } else { text }).map_err(Failure::after_change)
+}
+
+/// The survivor's and the new member's directory of a state on disk.
+type StateDirectories = (PathBuf, PathBuf);
+
+impl Settings {
+    /// Returns the directory of the new log, and the directories of a state on disk. `into` gets the layout of the survivor's directory.
+    fn layout(
+        &self,
+        survivor: &Survivor,
+        into: &Path,
+    ) -> Result<(PathBuf, Option<StateDirectories>), String> {
+        let subdirectory =
+            survivor.directory().file_name().filter(|_| survivor.directory() != self.directory);
+        let log = subdirectory.map_or_else(|| into.to_owned(), |name| into.join(name));
+        let usual = (self.directory.join(STATE), into.join(STATE));
+        let usual = DatabaseCopy::holds_database(&usual.0).then_some(usual);
+        let state = self.state.clone().zip(self.state_into.clone()).or(usual);
+        if state.is_none() && survivor.log().needs_database() {
+            return Err(format!(
+                "{} holds only the log of a state on disk; name the directory that contains both log and state, or the state \
+                 directories with --state and --state-into",
+                survivor.directory().display()
+            ));
+        }
+        Ok((log, state))
+    }
+}
+
+/// Checks that the survivor belongs to the cluster that `--cluster` names, and to a service that can start on the result.
+fn check_service(survivor: &Survivor, options: &Options) -> Result<(), String> {
+    let (directory, cluster) = (survivor.directory(), survivor.cluster());
+    if !options.cluster.is_empty() && options.cluster != cluster {
+        return Err(format!(
+            "{} belongs to cluster {cluster}, not {}; name another directory, or correct --cluster",
+            directory.display(),
+            options.cluster
+        ));
+    }
+    if directory.ends_with("log") && directory.with_file_name(ETCD_ORIGIN).exists() {
+        return Err(format!(
+            "{} belongs to quorate-etcd, which derives the IDs of its members from its flags, and would refuse the new directory; \
+             restore a snapshot with `quorate-etcd restore`",
+            directory.display()
+        ));
+    }
+    Ok(())
+}
+
+fn describe(survivor: &Survivor) -> Value {
+    let log = survivor.log();
+    json!({
+        "cluster": survivor.cluster(),
+        "node": survivor.node().to_string(),
+        "engine": survivor.engine().name.0,
+        "store": log.store().to_string(),
+        "last_index": log.last().0,
+        "committed_index": log.committed().0,
+        "voters": log.membership().voters().iter().map(NodeId::to_string).collect::<Vec<_>>(),
+        "is_copy": survivor.is_copy(),
+    })
+}

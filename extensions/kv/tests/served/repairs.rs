@@ -1,0 +1,95 @@
+//! `quorate log` repairs the directory of a stopped member, which then starts without any option.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use tests::{programs, selected};
+
+use crate::lost_quorum::copy_directory;
+use crate::processes::{Cluster, output_of, wait_for};
+use crate::replacement::flip_a_bit_of;
+
+const VALUE: &str = "a value that is found in a file";
+
+fn log(words: &[&str], data: &Path) -> Result<String, String> {
+    output_of(Command::new(programs::operator_tool()).arg("log").args(words).arg(data))
+}
+
+/// Returns a cluster whose member 1 is stopped, and has a log that is damaged after the key `before`.
+fn cluster_with_damaged_member() -> Cluster {
+    let mut cluster = Cluster::start();
+    cluster.set(1, "before", "intact");
+    cluster.set(1, "k", VALUE);
+    let running = log(&["quarantine"], &cluster.data(1)).unwrap_err();
+    assert!(running.contains("is in use by another process"), "{running}");
+    cluster.terminate(1);
+    assert!(log(&["quarantine"], &cluster.data(1)).unwrap().contains("the log is intact"));
+    flip_a_bit_of(VALUE, &cluster.data(1));
+    let refused = output_of(&mut cluster.command(1)).unwrap_err();
+    assert!(refused.contains("run `quorate log quarantine`"), "{refused}");
+    cluster
+}
+
+#[test]
+fn accept_moved_lets_member_start_on_copy() {
+    let mut cluster = Cluster::start();
+    cluster.set(1, "k", "v");
+    cluster.terminate(1);
+    let (data, original) = (cluster.data(1), cluster.data(1).with_file_name("original"));
+    assert!(log(&["accept-moved"], &data).unwrap().starts_with("Nothing was done"));
+    fs::rename(&data, &original).unwrap();
+    copy_directory(&original, &data);
+    output_of(Command::new(programs::operator_tool()).arg("recover").arg(&data)).unwrap();
+    let refused = output_of(&mut cluster.command(1)).expect_err("an inspection does not accept the copy");
+    assert!(refused.contains("run `quorate log accept-moved`"), "{refused}");
+    assert!(log(&["accept-moved"], &data).unwrap().contains("is now the directory of node 1 of cluster kv"));
+    cluster.start_member(1);
+    cluster.kill(2);
+    wait_for("members 1 and 3 to commit", || cluster.query::<String>(1, &["SET", "l", "w"]).ok());
+    assert_eq!(cluster.query::<String>(1, &["GET", "k"]).unwrap(), "v");
+}
+
+#[test]
+fn quarantine_lets_damaged_member_rejoin() {
+    let mut cluster = cluster_with_damaged_member();
+    let done = log(&["quarantine"], &cluster.data(1)).unwrap();
+    assert!(done.contains("is damaged at byte") && done.contains("Done:"), "{done}");
+    assert!(log(&["quarantine"], &cluster.data(1)).unwrap().contains("set aside already"));
+    cluster.start_member(1);
+    if !selected::capabilities().membership_change {
+        return;
+    }
+    wait_for("member 1 to catch up", || {
+        cluster.query::<String>(1, &["GET", "k"]).ok().filter(|value| value == VALUE)
+    });
+    wait_for("member 1 to vote", || {
+        let members = cluster.admin(2, &["members"]).ok()?;
+        (!["coming", "leaving", "learner"].iter().any(|word| members.contains(word))).then_some(())
+    });
+    cluster.kill(2);
+    wait_for("members 1 and 3 to commit", || cluster.query::<String>(1, &["SET", "l", "w"]).ok());
+}
+
+#[test]
+fn truncate_after_confirmation_saves_data_before_damage() {
+    let mut cluster = cluster_with_damaged_member();
+    cluster.kill_all();
+    let (data, survivor) = (cluster.data(1), cluster.data(1).with_file_name("survivor"));
+    fs::rename(&data, &survivor).unwrap();
+    let shown = log(&["truncate"], &survivor).unwrap();
+    let store = shown.rsplit(' ').next().unwrap();
+    let refused = log(&["truncate", "--accept-loss-of", "1"], &survivor).unwrap_err();
+    assert!(refused.contains("was not accepted") && log(&["verify"], &survivor).is_err(), "{refused}");
+    log(&["truncate", "--accept-loss-of", store], &survivor).unwrap();
+    let mut recover = Command::new(programs::operator_tool());
+    recover.arg("recover").arg(&survivor).arg("--into").arg(&data);
+    output_of(recover.args(["--new-cluster", "kv-2", "--initial-members", "1", "--accept-loss-of", store]))
+        .unwrap();
+    cluster.add_options(&["--cluster", "kv-2"]);
+    cluster.start_member(1);
+    let values = wait_for("the new cluster", || {
+        cluster.query::<[Option<String>; 2]>(1, &["MGET", "before", "k"]).ok()
+    });
+    assert_eq!(values, [Some("intact".to_owned()), None]);
+}

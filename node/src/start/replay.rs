@@ -1,0 +1,73 @@
+//! [`Replay`]: turns the snapshot and the entries of a survivor into the first snapshot of a new cluster.
+
+use consensus_api::{
+    Entry, Failure, Index, Membership, NodeId, SnapshotMark, SnapshotStorage, StartError, StateMachine,
+};
+use replica::{Applier, SharedOrigin};
+use tokio::sync::watch;
+
+use crate::start::builder::check_persisted_index;
+use crate::start::change_engine::refuse;
+use crate::worker::block_on::{WriteSnapshot, block_on};
+
+/// A state machine that is brought to the last entry of a survivor. All methods block.
+pub(super) struct Replay<S> {
+    /// The caller restores the survivor's snapshot into the applier, if there is a snapshot.
+    pub(super) applier: Applier<S>,
+    /// The node that errors name.
+    node: NodeId,
+    last: Index,
+}
+
+impl<S: StateMachine> Replay<S> {
+    /// Begins a replay up to the entry `last`, in the old cluster with this origin and this membership.
+    pub(super) fn new(
+        machine: S,
+        node: NodeId,
+        last: Index,
+        (origin, membership): (&SharedOrigin, &Membership),
+    ) -> Result<Self, StartError> {
+        let problem = |failure: Failure| refuse(node, failure.0);
+        let mut applier = Applier::open(machine, membership.clone()).map_err(problem)?;
+        check_persisted_index(node, applier.persisted_index(), last)?;
+        // The IDs of the sessions in the log depend on the origin.
+        applier.share_origin(origin).map_err(problem)?;
+        Ok(Self { applier, node, last })
+    }
+
+    /// Applies all remaining entries. `read` gets the next index, and returns entries from that index on.
+    pub(super) fn apply(
+        &mut self,
+        mut read: impl FnMut(Index) -> Result<Vec<Entry>, StartError>,
+    ) -> Result<(), StartError> {
+        while self.applier.applied() < self.last {
+            let next = self.applier.applied().next();
+            let entries = read(next)?;
+            if entries.is_empty() {
+                return Err(entry_gone(self.node, next));
+            }
+            self.applier.apply_all(&entries).map_err(|failure| refuse(self.node, failure.0))?;
+        }
+        Ok(())
+    }
+
+    /// Writes the state as the snapshot `mark` of the new cluster, and returns the state machine.
+    pub(super) fn save(
+        mut self,
+        snapshots: &dyn SnapshotStorage,
+        mark: &SnapshotMark,
+    ) -> Result<S, StartError> {
+        let problem = |failure: Failure| refuse(self.node, failure.0);
+        let point = self.applier.snapshot().map_err(problem)?;
+        let (_owner, owned) = watch::channel(());
+        let mut copy = WriteSnapshot::new(block_on(snapshots.begin(mark))?, owned);
+        point.write_to(&mut copy).map_err(|error| refuse(self.node, format!("its snapshot: {error}")))?;
+        copy.finish()?;
+        self.applier.leave_cluster().map_err(problem)?;
+        Ok(self.applier.into_machine())
+    }
+}
+
+pub(super) fn entry_gone(node: NodeId, index: Index) -> StartError {
+    refuse(node, format!("entry {index} is gone from it"))
+}

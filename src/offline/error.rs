@@ -1,0 +1,67 @@
+//! [`OfflineError`]: the error of a restore or a recovery on data directories.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use consensus_api::{StartError, StorageError};
+use node::BackupError;
+
+/// The reason why a restore or a recovery failed. Its `Display` output names the cause and the remedy.
+#[derive(Clone)]
+#[non_exhaustive]
+pub enum OfflineError {
+    /// The backup cannot be read or restored.
+    Backup(BackupError),
+    /// A log cannot be read or written, or the new cluster is invalid.
+    Log(StartError),
+    /// A directory is not suitable.
+    Directory {
+        /// The directory.
+        path: PathBuf,
+        /// The rest of a sentence that begins with the path.
+        problem: String,
+    },
+}
+
+impl OfflineError {
+    pub(super) fn directory(path: &Path, problem: impl Into<String>) -> Self {
+        Self::Directory { path: path.to_owned(), problem: problem.into() }
+    }
+}
+
+impl From<BackupError> for OfflineError {
+    fn from(error: BackupError) -> Self {
+        Self::Backup(error)
+    }
+}
+
+impl From<StartError> for OfflineError {
+    fn from(error: StartError) -> Self {
+        Self::Log(error)
+    }
+}
+
+impl From<StorageError> for OfflineError {
+    fn from(error: StorageError) -> Self {
+        Self::Log(error.into())
+    }
+}
+
+impl fmt::Display for OfflineError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Backup(error) => error.fmt(f),
+            Self::Log(error) => error.fmt(f),
+            Self::Directory { path, problem } => write!(f, "{} {problem}", path.display()),
+        }
+    }
+}
+
+/// A `main` that returns an error prints it with `Debug`.
+impl fmt::Debug for OfflineError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+impl std::error::Error for OfflineError {}

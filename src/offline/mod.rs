@@ -1,0 +1,79 @@
+//! Recovery on the data directories of stopped nodes: [`restore`] a backup, or bootstrap a new cluster from a [`Survivor`].
+//!
+//! `quorate restore --into` and `quorate recover` are built on this module, and work for any service. Use it to give a service its own
+//! commands, which can check the state with the state machine. The engine is selected at run time. The functions block the thread for file
+//! operations, so they are meant for a command-line program, and not for the runtime of a node.
+//!
+//! ```no_run
+//! use quorate::offline::{NewMember, OfflineError, Survivor};
+//!
+//! # async fn recover(accepted: &str) -> Result<(), OfflineError> {
+//! let survivor = Survivor::open("/var/lib/orders").await?;
+//! println!("{survivor}"); // the store ID, the last entry, and what may be lost
+//! let member = NewMember::new("orders-2", survivor.node(), [], "/var/lib/orders-2");
+//! survivor.unsafe_bootstrap_deferred(&member, accepted, None).await?;
+//! # Ok(())
+//! # }
+//! ```
+
+mod database;
+mod destination;
+mod error;
+mod new_member;
+mod survivor;
+
+use node::{BackupInfo, EngineKind, OpenBackup};
+
+pub use self::database::DatabaseCopy;
+use self::destination::Destination;
+pub use self::destination::check_empty;
+pub use self::error::OfflineError;
+pub use self::new_member::NewMember;
+pub use self::survivor::Survivor;
+use crate::StateMachine;
+
+/// The engines of this build.
+pub const ENGINES: &[EngineKind] = &[
+    #[cfg(feature = "raft")]
+    EngineKind::of::<crate::Raft>(),
+    #[cfg(feature = "multi-paxos")]
+    EngineKind::of::<crate::MultiPaxos>(),
+    #[cfg(feature = "paxos")]
+    EngineKind::of::<crate::Paxos>(),
+];
+
+/// Returns the engine of this build that has this name, in any case.
+pub fn engine_named(name: &str) -> Option<EngineKind> {
+    ENGINES.iter().copied().find(|engine| engine.name.0.eq_ignore_ascii_case(name))
+}
+
+/// Creates the log of `member` from a backup, which `machine` must be able to restore. Returns `machine` with the state of the backup.
+///
+/// # Errors
+/// [`OfflineError`] with the fault of the backup or of the directory. The files that were created are removed again.
+pub async fn restore<S: StateMachine>(
+    backup: OpenBackup,
+    engine: EngineKind,
+    member: &NewMember,
+    machine: S,
+) -> Result<S, OfflineError> {
+    let (destination, log) = Destination::open(member, engine)?;
+    let machine = backup.restore(engine, &member.cluster, (member.node, log), machine).await?;
+    destination.keep();
+    Ok(machine)
+}
+
+/// Creates the log of `member` from a backup, without the state machine. See [`OpenBackup::restore_unchecked`].
+///
+/// # Errors
+/// As for [`restore`].
+pub async fn restore_unchecked(
+    backup: OpenBackup,
+    engine: EngineKind,
+    member: &NewMember,
+) -> Result<BackupInfo, OfflineError> {
+    let (destination, log) = Destination::open(member, engine)?;
+    let info = backup.restore_unchecked(engine, &member.cluster, (member.node, log)).await?;
+    destination.keep();
+    Ok(info)
+}

@@ -1,0 +1,149 @@
+//! [`Survivor`]: the data directory of a stopped member, from which a new cluster is bootstrapped after the loss of a majority.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use consensus_api::{NodeId, StateMachine, StoreId};
+use node::{EngineKind, UnsafeRecovery};
+use storage_file::StoppedLog;
+
+use crate::offline::database::DatabaseCopy;
+use crate::offline::destination::{Destination, names_in};
+use crate::offline::error::OfflineError;
+use crate::offline::new_member::NewMember;
+
+/// The log of a stopped member. No file of it is changed, so it may be a copy, or on a read-only disk. Its `Display` output says what the
+/// log holds, and what may be lost. [`UnsafeRecovery`] explains the risk.
+#[derive(Debug)]
+pub struct Survivor {
+    log: UnsafeRecovery<EngineKind, StoppedLog>,
+    directory: PathBuf,
+    cluster: String,
+    node: NodeId,
+    engine: EngineKind,
+    is_copy: bool,
+}
+
+impl Survivor {
+    /// Opens and inspects the log in `directory`, or in its subdirectory `log`.
+    ///
+    /// # Errors
+    /// [`OfflineError`] if there is no log, if a node uses it, if it is damaged, or if this build lacks its engine.
+    pub async fn open(directory: impl AsRef<Path>) -> Result<Self, OfflineError> {
+        let directory = directory.as_ref();
+        names_in(directory)?;
+        let Some(directory) = StoppedLog::locate(directory) else {
+            return Err(OfflineError::directory(
+                directory,
+                "holds no log; name the data directory of a surviving member",
+            ));
+        };
+        let log = StoppedLog::open(&directory)?;
+        let Some(engine) = crate::offline::engine_named(log.engine_name()) else {
+            let problem = format!(
+                "holds a log of the engine {}, which this program was built without",
+                log.engine_name()
+            );
+            return Err(OfflineError::directory(&directory, problem));
+        };
+        let (cluster, node, is_copy) = (log.cluster().to_owned(), log.node(), log.is_copy());
+        let log = UnsafeRecovery::open_with_engine(engine, &cluster, node, log).await?;
+        Ok(Self { log, directory, cluster, node, engine, is_copy })
+    }
+
+    /// Returns the inspected log, with its store ID, its last index and its membership.
+    pub const fn log(&self) -> &UnsafeRecovery<EngineKind, StoppedLog> {
+        &self.log
+    }
+
+    /// Returns the directory of the log.
+    pub fn directory(&self) -> &Path {
+        &self.directory
+    }
+
+    /// Returns the name of the old cluster.
+    pub fn cluster(&self) -> &str {
+        &self.cluster
+    }
+
+    /// Returns the survivor's node ID.
+    pub const fn node(&self) -> NodeId {
+        self.node
+    }
+
+    /// Returns the engine of the old cluster, which the new cluster runs too.
+    pub const fn engine(&self) -> EngineKind {
+        self.engine
+    }
+
+    /// Returns whether the directory is a copy of the member's directory.
+    pub const fn is_copy(&self) -> bool {
+        self.is_copy
+    }
+
+    /// Creates the log of `member` with [`UnsafeRecovery::unsafe_bootstrap`]. **This can lose data.** `loss_accepted_of` is the operator's
+    /// confirmation: the survivor's store ID, as the `Display` output shows it.
+    ///
+    /// # Errors
+    /// [`OfflineError`] with the cause. The files of the log that were created are removed again.
+    pub async fn unsafe_bootstrap<S: StateMachine>(
+        &self,
+        member: &NewMember,
+        loss_accepted_of: &str,
+        machine: S,
+    ) -> Result<S, OfflineError> {
+        let (destination, log) = Destination::open(member, self.engine)?;
+        let (new, accepted) = ((member.node, log), parse_store(loss_accepted_of));
+        let machine = self.log.unsafe_bootstrap(&member.cluster, new, accepted, machine).await?;
+        destination.keep();
+        Ok(machine)
+    }
+
+    /// Creates the log of `member` like [`unsafe_bootstrap`](Self::unsafe_bootstrap), but without the state machine: the member applies the
+    /// survivor's entries at its first start. A state on disk needs `database`.
+    ///
+    /// # Errors
+    /// [`OfflineError`] with the cause. The files that were created are removed again.
+    pub async fn unsafe_bootstrap_deferred(
+        &self,
+        member: &NewMember,
+        loss_accepted_of: &str,
+        database: Option<&DatabaseCopy>,
+    ) -> Result<(), OfflineError> {
+        if database.is_none() && self.log.needs_database() {
+            let problem = "holds only the log of a state on disk; name the survivor's state directory, too";
+            return Err(OfflineError::directory(&self.directory, problem));
+        }
+        database.map_or(Ok(()), DatabaseCopy::check)?;
+        let (destination, log) = Destination::open(member, self.engine)?;
+        self.log
+            .unsafe_bootstrap_deferred(&member.cluster, (member.node, log), parse_store(loss_accepted_of))
+            .await?;
+        if let Some(database) = database {
+            let destination = Destination::new(&database.to)?;
+            database.run()?;
+            destination.keep();
+        }
+        destination.keep();
+        Ok(())
+    }
+}
+
+/// Parses a store ID. Invalid text yields 0, which no store has.
+fn parse_store(text: &str) -> StoreId {
+    StoreId(u128::from_str_radix(text.trim(), 16).unwrap_or_default())
+}
+
+impl fmt::Display for Survivor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_copy {
+            writeln!(
+                f,
+                "{} is a copy: the member may have written more after it was made. Recover from the original if there is one, and start \
+                 no member on the copy.",
+                self.directory.display()
+            )?;
+        }
+        self.log.fmt(f)
+    }
+}

@@ -1,0 +1,134 @@
+//! [`StoppedLog`]: read-only access to the log of a stopped node.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::{fs, io};
+
+use consensus_api::{
+    Batch, Identity, LogStorage, NodeId, Recovered, SnapshotStorage, StorageError, WriteSeq,
+};
+
+use crate::config::FileLogConfig;
+use crate::disk::read_only::ReadOnlyFolder;
+use crate::format::copy_guard;
+use crate::format::identity::{self, Owner};
+use crate::format::segment;
+use crate::log::FileLog;
+use crate::reader::FileReader;
+use crate::startup::{self, validation};
+use crate::{recovery, snapshots};
+
+/// The subdirectory for the log, in the data directory of a service that has further files.
+const SUBDIRECTORY: &str = "log";
+const READ_ONLY: StorageError = StorageError::Unsupported { what: "this log is open only for reading" };
+
+/// The log of a stopped node, as a [`LogStorage`] that rejects writes. No file is changed, so the directory may be on a read-only disk,
+/// and a copy stays a copy that no node starts from. No node can start in the directory while this value exists.
+#[derive(Debug)]
+pub struct StoppedLog {
+    log: FileLog,
+    owner: Owner,
+    is_copy: bool,
+}
+
+impl StoppedLog {
+    /// Returns the directory of the log that belongs to `path`: `path` itself or, if only that holds a log, its subdirectory `log`.
+    /// Returns `None` if neither holds a log.
+    pub fn locate(path: &Path) -> Option<PathBuf> {
+        let is_log_file = |name: &str| name == identity::FILE || segment::seq_of(name).is_some();
+        let holds_log = |path: &&PathBuf| {
+            fs::read_dir(path)
+                .into_iter()
+                .flatten()
+                .flatten()
+                .any(|file| file.file_name().to_str().is_some_and(is_log_file))
+        };
+        // The snapshots remain of a log that was lost or set aside.
+        let holds_snapshots = |path: &&PathBuf| path.join(snapshots::DIRECTORY).is_dir();
+        let paths = [path.to_owned(), path.join(SUBDIRECTORY)];
+        paths.iter().find(holds_log).or_else(|| paths.iter().find(holds_snapshots)).cloned()
+    }
+
+    /// Opens the log in the directory `path`, and reads its owner.
+    ///
+    /// # Errors
+    /// [`StorageError::Locked`] while a node uses the directory; another [`StorageError`] if it holds no log, or if the owner is unreadable.
+    pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
+        let path = path.as_ref();
+        let directory = Arc::new(ReadOnlyFolder::new(path.to_owned()));
+        let log = FileLog::open_in_with_config(directory.clone(), FileLogConfig::default())?;
+        if !validation::exists(&*directory)? {
+            return Err(no_log(path));
+        }
+        let owner = identity::owner(&*directory)?;
+        let is_copy = match copy_guard::check(&*directory, owner.store, false) {
+            Err(StorageError::Foreign { .. }) => true,
+            checked => checked.map(|()| false)?,
+        };
+        Ok(Self { log, owner, is_copy })
+    }
+
+    /// Returns the name of the log's cluster.
+    pub fn cluster(&self) -> &str {
+        &self.owner.cluster
+    }
+
+    /// Returns the ID of the log's node.
+    pub const fn node(&self) -> NodeId {
+        NodeId(self.owner.node)
+    }
+
+    /// Returns the name of the engine that wrote the log.
+    pub fn engine_name(&self) -> &str {
+        &self.owner.engine
+    }
+
+    /// Returns whether the directory was copied or moved since the node last wrote to it.
+    pub const fn is_copy(&self) -> bool {
+        self.is_copy
+    }
+}
+
+/// Returns the error for a directory without a log.
+pub(crate) fn no_log(path: &Path) -> StorageError {
+    let problem = "there is no log in this directory; name the data directory of a stopped node";
+    StorageError::io("cannot open", path)(io::Error::new(io::ErrorKind::NotFound, problem))
+}
+
+impl LogStorage for StoppedLog {
+    type Reader = FileReader;
+
+    fn engine(&self) -> Result<Option<String>, StorageError> {
+        Ok(Some(self.owner.engine.clone()))
+    }
+
+    fn attach(&mut self, identity: &Identity) -> Result<Recovered, StorageError> {
+        let directory = &*self.log.resources.directory;
+        let (store, is_substitute) = identity::check(directory, identity)?;
+        let found = recovery::recover(directory, store, recovery::threads(), None, &mut |_| ());
+        let found = found.map_err(|error| segment::with_store_id(error, Some(store)))?;
+        if found.logs.is_shared() {
+            return Err(startup::has_groups(directory));
+        }
+        let outline = found.logs.first.summary.clone();
+        *self.log.resources.shared.logs() = found.logs;
+        Ok(Recovered { store, outline, is_substitute, notes: found.warnings })
+    }
+
+    fn submit(&mut self, _: WriteSeq, _: Batch) -> Result<(), StorageError> {
+        Err(READ_ONLY)
+    }
+
+    fn poll_durable(&mut self, _: &mut Context<'_>) -> Poll<Result<WriteSeq, StorageError>> {
+        Poll::Ready(Err(READ_ONLY))
+    }
+
+    fn reader(&self) -> FileReader {
+        self.log.reader()
+    }
+
+    fn snapshots(&self) -> Box<dyn SnapshotStorage> {
+        self.log.snapshots()
+    }
+}
