@@ -10,6 +10,8 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -130,6 +132,14 @@ impl Browser {
         let preferences = [("prefers-color-scheme", scheme), ("prefers-reduced-motion", "reduce")];
         let features = preferences.map(|(name, value)| json!({ "name": name, "value": value }));
         self.call("Emulation.setEmulatedMedia", json!({ "features": features }));
+    }
+
+    /// Saves a screenshot of the whole page in the directory `QUORATE_SCREENSHOTS`, if that variable is set.
+    pub fn screenshot(&mut self, name: &str) {
+        let Some(directory) = env::var_os("QUORATE_SCREENSHOTS") else { return };
+        let screenshot = self.call("Page.captureScreenshot", json!({ "captureBeyondViewport": true }));
+        let bytes = STANDARD.decode(screenshot["data"].as_str().unwrap()).unwrap();
+        fs::write(PathBuf::from(directory).join(format!("{name}.png")), bytes).unwrap();
     }
 
     /// Presses and releases the Tab key.

@@ -76,7 +76,10 @@ fn obstacle(survey: &ClusterSurvey, node: Option<NodeId>) -> Result<Option<Strin
         Some(node) if health.member(node).is_none() => {
             return Err(format!("node {node} is not a member; `quorate members` lists the members"));
         }
-        Some(_) if has_several_clusters(health) => {
+        Some(node) if has_problem(health, ProblemKind::DataDamaged, Some(node)) => {
+            Some(format!("node {node} may be unable to restart until it has repaired its data"))
+        }
+        Some(_) if has_problem(health, ProblemKind::ClusterMismatch, None) => {
             Some("the endpoints belong to different clusters".to_owned())
         }
         Some(node) => (!health.can_stop(node))
@@ -84,9 +87,6 @@ fn obstacle(survey: &ClusterSurvey, node: Option<NodeId>) -> Result<Option<Strin
     })
 }
 
-fn has_several_clusters(health: &Health) -> bool {
-    health
-        .problems
-        .iter()
-        .any(|problem| problem.kind == ProblemKind::ClusterMismatch && problem.node.is_none())
+fn has_problem(health: &Health, kind: ProblemKind, node: Option<NodeId>) -> bool {
+    health.problems.iter().any(|problem| problem.kind == kind && problem.node == node)
 }

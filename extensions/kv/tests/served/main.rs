@@ -38,3 +38,5 @@ mod stopped;
 mod three_nodes;
 mod transactions;
 mod values;
+#[cfg(all(feature = "tls", target_os = "linux"))]
+mod walk;

@@ -1,9 +1,7 @@
 //! Tests of the HTML page, mostly in a real browser.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{env, fs};
 
 use ::tests::browser::Browser;
 use base64::Engine;
@@ -86,14 +84,6 @@ const LOW_CONTRAST: &str = r#"(() => {
   return texts.length < 20 ? "no texts" : texts.filter(e => ratio(e) < 4.5).map(e => `${e.textContent}: ${ratio(e)}`).join();
 })()"#;
 
-/// Saves a screenshot of the whole page in the directory `QUORATE_SCREENSHOTS`, if that variable is set.
-fn screenshot(browser: &mut Browser, name: &str) {
-    let Some(directory) = env::var_os("QUORATE_SCREENSHOTS") else { return };
-    let screenshot = browser.call("Page.captureScreenshot", json!({ "captureBeyondViewport": true }));
-    let bytes = STANDARD.decode(screenshot["data"].as_str().unwrap()).unwrap();
-    fs::write(Path::new(&directory).join(format!("{name}.png")), bytes).unwrap();
-}
-
 const SHOWN: &str = "document.getElementById('verdict')?.className.includes('waiting') === false";
 const FITS: &str = "document.documentElement.scrollWidth <= innerWidth";
 
@@ -125,7 +115,7 @@ fn page_renders_each_state_in_light_dark_and_phone_layouts() {
             assert!(shown.as_str().is_some_and(|shown| shown.contains(headline)), "{name}: {shown}");
             assert_eq!(browser.value(LOW_CONTRAST), "", "{name}, {look}: faint texts");
             assert_eq!(browser.value(FITS), true, "{name}, {look}: wider than the window");
-            screenshot(&mut browser, &format!("{name}-{look}"));
+            browser.screenshot(&format!("{name}-{look}"));
         }
     }
 }
@@ -168,7 +158,7 @@ fn page_escapes_markup_and_links_are_keyboard_accessible() {
 
     drop(page);
     browser.wait_for("!document.getElementById('lost').hidden");
-    screenshot(&mut browser, "lost-phone");
+    browser.screenshot("lost-phone");
     *node.status.lock().unwrap() = leader();
     let _page = open(&runtime, address, config(), node);
     browser.wait_for("document.getElementById('live').textContent === 'Live'");

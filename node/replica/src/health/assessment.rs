@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::health::{Condition, ProblemKind};
+use consensus_api::health::{Condition, ProblemKind, Severity};
 use consensus_api::{Index, NodeId};
 
 use crate::health::links::{Pairs, attribute, broken_links, is_running, peers_of};
@@ -25,9 +25,12 @@ pub(super) fn problems(health: &Health) -> Vec<Problem> {
     for member in &health.members {
         let is_explained =
             problems.iter().any(|it| it.node == Some(member.node) && explains_absence(it.kind));
+        let lacks_state = problems.iter().any(|it| {
+            (it.node, it.kind, it.severity) == (Some(member.node), ProblemKind::DataDamaged, Severity::Error)
+        });
         let conditions = [
             absence(health, member, &broken).filter(|_| !is_explained),
-            lag(member).filter(|_| !is_explained),
+            lag(member).filter(|_| !is_explained && !lacks_state),
             clock_skew(member),
         ];
         problems.extend(conditions.into_iter().flatten().map(|condition| new(Some(member.node), condition)));
