@@ -12,4 +12,4 @@ pub use consensus_api::{
 pub use consensus_api::{Delivery, Room};
 #[cfg(feature = "file")]
 #[doc(inline)]
-pub use storage_file::{FileSnapshots, StoppedLog};
+pub use storage_file::{FileSnapshots, StoppedLog, log_owner};

@@ -62,6 +62,11 @@ impl Quorums {
         size.map_or(quorum::majority(members), |size| size.get().into())
     }
 
+    /// Returns the larger quorum size of the 2 phases among `members` voters.
+    pub(crate) fn largest(self, members: usize) -> usize {
+        self.size(Phase::One, members).max(self.size(Phase::Two, members))
+    }
+
     /// Returns the largest value that a quorum has reached. If the membership has outgoing voters, as in a log of a later version, a majority
     /// of them must have reached the value too.
     pub(crate) fn reached<V: Ord + Copy>(

@@ -5,6 +5,10 @@ use std::path::PathBuf;
 use consensus_api::NodeId;
 use node::{EngineKind, NewCluster};
 
+/// The steps for a cluster that finds its members by gossip.
+const WITH_DISCOVERY: &str = "With discovery, instead start all machines with the new cluster name, and forbid a bootstrap (kv: --no-bootstrap). \
+                              Otherwise the empty machines may form an empty cluster of that name.";
+
 /// An initial member of a new cluster, and the directory for its log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -51,9 +55,11 @@ impl NewMember {
         }
         let lines =
             (1..).zip(steps).map(|(number, step)| format!("\n{number}. {step}")).collect::<Vec<_>>().concat();
-        if engine.capabilities.membership_change {
-            return format!("Next steps:{lines}");
-        }
-        format!("Next steps:{lines}\nThe engine {} cannot add members later.", engine.name)
+        let limit = if engine.capabilities.membership_change {
+            String::new()
+        } else {
+            format!("\nThe engine {} cannot add members later.", engine.name)
+        };
+        format!("Next steps:{lines}{limit}\n{WITH_DISCOVERY}")
     }
 }

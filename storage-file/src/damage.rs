@@ -17,7 +17,7 @@ const IDENTITY_REMEDY: &str = "the node cannot restart without this file: overwr
                                data directory, and check the disk";
 const SEGMENT_REMEDY: &str = "do not restart the node yet: it takes a snapshot and deletes the file, once it has applied the entries in it. \
                               That needs a majority, free disk space, and on a host all groups running. If the node stops before, \
-                              quarantine its log as docs/recovery.md describes under \"A damaged log\". Check the disk";
+                              run `quorate log quarantine` on its directory. Check the disk";
 const SNAPSHOT_REMEDY: &str =
     "the node replaces the snapshot by itself, which needs a majority and free disk space. Check the disk";
 

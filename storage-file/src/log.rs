@@ -68,14 +68,6 @@ impl FileLog {
         Self::open_in_with_config(Arc::new(directory), config)
     }
 
-    /// Returns the name of the cluster that the log belongs to, or `None` if the log is new or that record is damaged.
-    ///
-    /// # Errors
-    /// [`StorageError::Io`] if the directory cannot be read.
-    pub fn cluster(&self) -> Result<Option<String>, StorageError> {
-        identity::cluster_of(&*self.resources.directory)
-    }
-
     /// Opens and locks the log in any [`Folder`] implementation, such as a simulated disk, with `config`.
     ///
     /// # Errors

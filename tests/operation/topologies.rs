@@ -193,3 +193,24 @@ async fn split_into_minorities_reports_no_voter_reaches_majority() {
     assert!(!kinds(&health).contains(&ProblemKind::MemberUnreachable), "{:?}", health.problems);
     cluster.assert_heals().await;
 }
+
+#[cfg(feature = "multi-paxos")]
+#[tokio::test(start_paused = true)]
+async fn flexible_quorums_tolerate_failures_beyond_larger_quorum_only() {
+    let (links, clock) = (Links::new(5), VirtualClock::begin());
+    let quorums =
+        quorate::config::MultiPaxosConfig::default().phase_1_quorum(Some(4)).phase_2_quorum(Some(2));
+    let nodes = [1, 2, 3, 4, 5].map(|id| {
+        let node =
+            Node::builder("links", id, [1, 2, 3, 4, 5], Sum::default()).engine::<quorate::MultiPaxos>();
+        let node = node
+            .engine_options(quorums.clone())
+            .config(NodeConfig::default().apply_on(Some(ApplyOn::Inline)));
+        node.storage(MemoryLog::new()).transport(links.transport(id)).clock(clock.clone()).start().unwrap()
+    });
+    sleep(SETTLING_TIME).await;
+    assert_eq!(nodes[0].health().await.failures_tolerated(), Some(1));
+    nodes[4].shutdown().await;
+    sleep(SETTLING_TIME).await;
+    assert!(!nodes[0].health().await.can_stop(nodes[1].id()), "3 voters could not elect a leader");
+}

@@ -105,6 +105,11 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
     /// Appends the replication progress of each other member to `out`. Only a leader appends anything.
     fn progress(&self, out: &mut Vec<PeerProgress>);
 
+    /// Returns how many of the current voters must run so that the cluster can both elect a leader and commit. The default is a majority.
+    fn voters_needed(&self) -> usize {
+        crate::quorum::majority(self.membership().voters().len())
+    }
+
     #[doc(hidden)]
     #[deprecated(note = "has no effect; it is never called")]
     fn prefetch_parts(&self) {}

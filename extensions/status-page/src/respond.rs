@@ -22,7 +22,7 @@ use crate::source::StatusSource;
 pub(crate) const PAGE: &str = include_str!("page.html");
 
 /// The page's Content Security Policy, which allows only the inline style sheet and script, by SHA-256. A test verifies the hashes.
-pub(crate) const PAGE_POLICY: &str = "default-src 'none'; style-src 'sha256-prVjN6p7aYWJMy80ykpMmJSs+Sms4m8OvqEr/ka3f/Y='; script-src 'sha256-kjaOZvRNImxzvCSXu9vchdIFbW9A/eF9ZTNx6cf+VnE='; connect-src 'self'; img-src data:; \
+pub(crate) const PAGE_POLICY: &str = "default-src 'none'; style-src 'sha256-CmnwQDHKDNFrs0q4iR/lMKZwXhdpWGLL5f2GBHVtZcc='; script-src 'sha256-kjaOZvRNImxzvCSXu9vchdIFbW9A/eF9ZTNx6cf+VnE='; connect-src 'self'; img-src data:; \
      base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 const DATA_POLICY: &str = "default-src 'none'; frame-ancestors 'none'";
 

@@ -223,6 +223,10 @@ impl Engine for MultiPaxos {
         self.configurations.in_force()
     }
 
+    fn voters_needed(&self) -> usize {
+        self.quorums.largest(self.membership().voters().len())
+    }
+
     fn progress(&self, out: &mut Vec<PeerProgress>) {
         if let State::Proposing(leading) = &self.state {
             let members = leading.peers.iter().filter(|peer| peer.leaving.is_none());

@@ -172,6 +172,10 @@ impl Engine for Paxos {
         &self.membership
     }
 
+    fn voters_needed(&self) -> usize {
+        self.quorums.largest(self.membership().voters().len())
+    }
+
     fn progress(&self, _: &mut Vec<PeerProgress>) {}
 
     fn check(&self) -> u64 {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::{Generation, LogSummary, Setup, StartError, TrackedLog};
+use consensus_api::{Generation, LogSummary, OptionError, Setup, StartError, TrackedLog};
 
 use super::reads::Reads;
 use super::timers::Timers;
@@ -24,6 +24,10 @@ pub(super) fn recover(setup: Setup<PaxosConfig>, summary: &LogSummary) -> Result
     let log = TrackedLog::recover(summary.clone(), commit);
     let membership =
         log.membership_as_of(commit, &initial_members).map_err(|problem| refuse(node, problem))?;
+    if membership.voters().is_empty() {
+        let reason = "is not possible, because leaderless Paxos has fixed members; start the node as an initial member";
+        return Err(OptionError::new("join", reason).into());
+    }
     quorums.check(&membership)?;
     let mut timers = Timers::new(timing, now, seed, node);
     let reads = Reads::new(timers.roll());

@@ -108,11 +108,6 @@ pub(crate) fn engine_of(directory: &dyn Folder) -> Result<Option<String>, Storag
     Ok(aside.filter_map(|name| read_valid_owner(directory, name).ok()?).map(|found| found.engine).next())
 }
 
-/// Returns the name of the cluster that the log belongs to, or `None` as [`engine_of`] does.
-pub(crate) fn cluster_of(directory: &dyn Folder) -> Result<Option<String>, StorageError> {
-    Ok(read_valid_owner(directory, FILE)?.map(|found| found.cluster))
-}
-
 /// Returns the content of the identity file `name`, or `None` if the file is missing, damaged or of a newer version.
 fn read_valid_owner(directory: &dyn Folder, name: &str) -> Result<Option<Owner>, StorageError> {
     match read(directory, name) {

@@ -6,8 +6,8 @@
 use std::path::Path;
 
 use program::name;
-use quorate::FileLog;
 use quorate::backup::BackupInfo;
+use quorate::storage::log_owner;
 use tokio::fs::File;
 
 use crate::cli::options::{Options, Subcommand};
@@ -37,7 +37,7 @@ pub(crate) async fn resolve(options: &mut Options) {
 
 /// Ignores errors, because the command reports them when it opens the log.
 async fn resolve_in_directory(text: &mut String, directory: &Path) {
-    let recorded = async { FileLog::open(Some(directory).filter(|it| it.is_dir())?).ok()?.cluster().ok()? };
+    let recorded = async { Some(log_owner(directory).ok()??.0) };
     resolve_text(text, recorded).await;
 }
 

@@ -35,7 +35,8 @@ fn is_installed(program: &str, test: &str) -> bool {
 /// Starts members with a status page, a password and, if the build has TLS, certificates. Writes and reads through member 1.
 fn start_cluster() -> (Cluster, Files) {
     let files = Files::new();
-    let mut cluster = Cluster::unstarted(&["--http", "{sessions}", "--requirepass", PASSWORD]);
+    let mut cluster = Cluster::unstarted(&["--http", "{sessions}", "--requirepass", "clients"]);
+    cluster.add_options(&["--http-password-file", &files.write("page", PASSWORD)]);
     #[cfg(feature = "tls")]
     let files = files.with_new_certificates();
     #[cfg(feature = "tls")]

@@ -8,7 +8,6 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use consensus_api::{ConnectionState, Index, Membership, NodeId};
 use node::Status;
-use serde_json::json;
 use sha2::{Digest, Sha256};
 use tokio::runtime::Runtime;
 

@@ -235,11 +235,12 @@ fn version_skew(health: &Health) -> Option<Condition> {
 
 fn zone_majority(health: &Health) -> Option<Condition> {
     let voters = health.members.iter().filter(|member| health.is_voter(member.node));
+    let voter_count = voters.clone().count();
     let mut zones: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
     for (zone, node) in voters.filter_map(|member| Some((member.zone.as_deref()?, member.node))) {
         zones.entry(zone).or_default().push(node);
     }
-    let (zone, nodes) = zones.iter().find(|(_, nodes)| nodes.len() > 1 && health.surplus(nodes).is_some())?;
+    let (zone, nodes) = zones.iter().find(|(_, nodes)| nodes.len() > 1 && nodes.len() * 2 > voter_count)?;
     let cause = format!(
         "zone {zone:?} has a majority of the voters, {}, so the cluster stops if that zone fails",
         node_list(nodes)

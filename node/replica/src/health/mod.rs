@@ -45,8 +45,8 @@ pub struct Health {
     pub problems: Vec<Problem>,
     /// The observer's recent warnings with their times, the newest last. A warning stays after its cause is gone.
     pub warnings: Vec<(LogTime, String)>,
-    /// The sets of voters that each need a majority. There are 2 sets during a joint configuration.
-    voter_sets: Vec<Vec<NodeId>>,
+    /// The sets of voters, each with the size of its quorum. There are 2 sets during a joint configuration.
+    voter_sets: Vec<(Vec<NodeId>, usize)>,
 }
 
 /// The result of a health check for a single member.
@@ -149,7 +149,7 @@ impl Health {
 
     /// Returns whether `node` votes.
     pub fn is_voter(&self, node: NodeId) -> bool {
-        self.voter_sets.iter().any(|voters| voters.contains(&node))
+        self.voter_sets.iter().any(|(voters, _)| voters.contains(&node))
     }
 
     /// Returns the voters that could take over. A voter is fit if it responds, has no problem of the severity `Error`, has committed and
@@ -158,12 +158,12 @@ impl Health {
         links::fit_voters(self, None)
     }
 
-    /// Returns by how many voters the [fit voters](Self::fit_voters) exceed a majority, or `None` if less than a majority is fit.
+    /// Returns by how many voters the [fit voters](Self::fit_voters) exceed a quorum, or `None` if less than a quorum is fit.
     pub fn failures_tolerated(&self) -> Option<usize> {
         self.surplus(&self.fit_voters())
     }
 
-    /// Returns whether a majority of [fit voters](Self::fit_voters) remains if `node` stops.
+    /// Returns whether a quorum of [fit voters](Self::fit_voters) remains if `node` stops.
     pub fn can_stop(&self, node: NodeId) -> bool {
         self.surplus(&links::fit_voters(self, Some(node))).is_some()
     }
@@ -193,10 +193,10 @@ impl Health {
         self.member(self.observer)?.report()
     }
 
-    /// Returns by how many voters `nodes` exceed the majority of each set of voters.
+    /// Returns by how many voters `nodes` exceed the quorum of each set of voters.
     fn surplus(&self, nodes: &[NodeId]) -> Option<usize> {
-        let surplus = |voters: &Vec<NodeId>| {
-            voters.iter().filter(|voter| nodes.contains(voter)).count().checked_sub(voters.len() / 2 + 1)
+        let surplus = |(voters, quorum): &(Vec<NodeId>, usize)| {
+            voters.iter().filter(|voter| nodes.contains(voter)).count().checked_sub(*quorum)
         };
         self.voter_sets.iter().map(surplus).min().flatten()
     }

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use consensus_api::quorum::majority;
 use consensus_api::{Address, ConnectionState, Index, LogTime, NodeId, StoreId, Time};
 
 use crate::health::{Contact, Health, MemberHealth, MemberReport, assessment};
@@ -17,6 +18,8 @@ pub(crate) struct Survey {
     pub(crate) id: u64,
     pub(crate) started_at: Time,
     target: Index,
+    /// The engine's quorum size, if it may differ from a majority.
+    pub(crate) voters_needed: Option<usize>,
     /// The newest report of each member, with the lowest and the highest possible offset of its wall clock in milliseconds.
     reports: BTreeMap<NodeId, (MemberReport, [i64; 2])>,
 }
@@ -37,7 +40,7 @@ pub(crate) type KnownPeers = BTreeMap<NodeId, KnownPeer>;
 
 impl Survey {
     pub(crate) const fn new(id: u64, now: Time) -> Self {
-        Self { id, started_at: now, target: Index::ZERO, reports: BTreeMap::new() }
+        Self { id, started_at: now, target: Index::ZERO, voters_needed: None, reports: BTreeMap::new() }
     }
 
     /// Records a report. `now` and `wall` are the observer's clocks.
@@ -73,8 +76,10 @@ impl Survey {
         let mut nodes: Vec<NodeId> = membership.members().chain([status.node]).collect();
         nodes.sort_unstable();
         nodes.dedup();
-        let voter_sets =
-            [membership.voters(), membership.outgoing()].into_iter().filter(|voters| !voters.is_empty());
+        let voter_sets = [(membership.voters(), self.voters_needed), (membership.outgoing(), None)]
+            .into_iter()
+            .filter(|(voters, _)| !voters.is_empty())
+            .map(|(voters, needed)| (voters.to_vec(), needed.unwrap_or(majority(voters.len()))));
         let mut health = Health {
             cluster: String::new(),
             cluster_id: self.reports.get(&status.node).and_then(|(own, _)| own.cluster_id),
@@ -83,7 +88,7 @@ impl Survey {
             members: nodes.into_iter().map(|node| self.member(node, status, peers, skew_max)).collect(),
             problems: Vec::new(),
             warnings: Vec::new(),
-            voter_sets: voter_sets.map(<[NodeId]>::to_vec).collect(),
+            voter_sets: voter_sets.collect(),
         };
         health.problems = assessment::problems(&health);
         health

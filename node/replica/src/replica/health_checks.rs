@@ -108,6 +108,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         checks.has_new_report = false;
         let (survey, wall, timeout) = (checks.survey.as_mut()?, report.wall, cx.config.health_timeout);
         survey.record(report, now, wall);
+        survey.voters_needed = Some(self.engine.voters_needed());
         let awaited =
             status.membership.members().filter(|node| survey.waits_for(*node, status, &checks.peers));
         let awaited: Vec<NodeId> = awaited.collect();
