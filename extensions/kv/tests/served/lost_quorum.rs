@@ -137,3 +137,22 @@ fn recovery_by_quorate_equals_recovery_by_kv() {
     wait_for("the new cluster", || cluster.query::<String>(3, &["GET", "in the log"]).ok());
     assert!(MEMBERS.into_iter().all(|id| cluster.contents(id) == contents));
 }
+
+/// `quorate recover` of commit 8f89056 wrote the directory, from a Raft survivor with a snapshot and 2 later writes. No node has started on it.
+#[cfg(feature = "__raft")]
+#[test]
+fn deferred_replay_of_8f89056_applies_snapshot_and_entries() {
+    let (directory, [port, peer_port]) = (tempfile::tempdir().unwrap(), tests::ports::free_ports());
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/served/data/8f89056/recovered.tar.gz");
+    output_of(Command::new("tar").arg("-xzf").arg(archive).current_dir(&directory)).unwrap();
+    let arguments = format!(
+        "node --engine raft --cluster kv-2 --id 1 --data recovered --accept-moved-data --listen 127.0.0.1:{port} \
+         --peer-listen 127.0.0.1:{peer_port} --peer 1=127.0.0.1:{peer_port}"
+    );
+    let _process = tests::process::Process::start(kv().args(arguments.split(' ')).current_dir(&directory));
+    let values: Vec<String> = wait_for("the recovered keys", || {
+        let mut connection = crate::processes::connect(&format!("127.0.0.1:{port}")).ok()?;
+        redis::cmd("MGET").arg(&["in-snapshot", "in-log"]).query(&mut connection).ok()
+    });
+    assert_eq!(values, ["2", "2"]);
+}
