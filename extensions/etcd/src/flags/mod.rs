@@ -166,7 +166,11 @@ impl Flags {
     /// A message that lists the valid values.
     pub fn logging(&self) -> Result<Logging, String> {
         let format = match self.given("log-format") {
-            Some(name) => name.parse().map_err(|remedy| format!("--log-format={name}: {remedy}"))?,
+            // Earlier releases ignore this flag, so an unknown format must not prevent the start.
+            Some(name) => name.parse().unwrap_or_else(|remedy| {
+                eprintln!("--log-format={name:?} is ignored: {remedy}");
+                LogFormat::Text
+            }),
             None => LogFormat::from_environment()?,
         };
         let level = self.given("log-level").map(|level| match level.to_ascii_lowercase().as_str() {

@@ -204,7 +204,7 @@ fn admin_snapshot_snapshots_only_contacted_member() {
 fn admin_invalid_request_error_names_remedy() {
     let cluster = Cluster::start();
     let refused = |words: &[&str]| cluster.admin(1, words).unwrap_err();
-    assert!(refused(&["add", "4", "nowhere"]).contains("such as 10.0.0.4:7000"));
+    assert!(refused(&["add", "4", "nowhere"]).contains("it has no port; write nowhere:PORT"));
     let unreachable =
         crate::processes::kv().args(["admin", "--endpoint", "127.0.0.1:1", "members"]).output().unwrap();
     let output = String::from_utf8_lossy(&unreachable.stderr).into_owned();
