@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use consensus_api::Index;
+
 /// The membership state of a machine's node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Presence {
@@ -25,6 +27,8 @@ pub(crate) struct PresenceTracker {
     had_leader_at: Option<Duration>,
     /// The time at which the last long absence appeared to end. A node that resumes from a pause briefly reports its old leader.
     returned_at: Option<Duration>,
+    /// The last index of the log when the node first had a leader.
+    first_index: Option<Index>,
     presence: Presence,
 }
 
@@ -32,7 +36,25 @@ impl PresenceTracker {
     pub(crate) fn new(replace_after: Option<Duration>) -> Self {
         // Use 70 %, because the leader has another clock and may have lost the connection earlier.
         let absence_min = replace_after.map(|after| after / 10 * 7);
-        Self { absence_min, had_leader_at: None, returned_at: None, presence: Presence::Returning }
+        Self {
+            absence_min,
+            had_leader_at: None,
+            returned_at: None,
+            first_index: None,
+            presence: Presence::Returning,
+        }
+    }
+
+    /// Records the end of the node's log, and the entry that has removed the node. Call it before [`observe`](Self::observe).
+    ///
+    /// A restarted node can follow the leader briefly before it notices a removal that its previous process has requested.
+    pub(crate) fn observe_log(&mut self, last: Index, removed_at: Option<Index>) {
+        if self.had_leader_at.is_none() {
+            self.first_index = Some(last);
+        } else if self.presence == Presence::Member && removed_at.is_some() && removed_at <= self.first_index
+        {
+            (self.presence, self.had_leader_at) = (Presence::Returning, None);
+        }
     }
 
     /// Records the node's current state, and returns its presence.
@@ -79,6 +101,18 @@ mod tests {
             seen.map(|(at, has_leader)| tracker.observe(Duration::from_secs(at), false, has_leader));
         let (returning, member) = (Presence::Returning, Presence::Member);
         assert_eq!(presences, [returning, member, member, returning, member]);
+    }
+
+    #[test]
+    fn removal_that_precedes_first_leader_contact_lets_node_return() {
+        let presence_after = |removed_at| {
+            let mut tracker = PresenceTracker::new(None);
+            tracker.observe_log(Index(8), None);
+            tracker.observe(Duration::ZERO, false, true);
+            tracker.observe_log(Index(9), Some(Index(removed_at)));
+            tracker.observe(Duration::from_secs(2), true, false)
+        };
+        assert_eq!([8, 9].map(presence_after), [Presence::Returning, Presence::Left]);
     }
 
     #[test]

@@ -114,6 +114,7 @@ impl<S: StateMachine> Task<S> {
         let status = Some(self.node.status()).filter(|status| status.stopped.is_none())?;
         let has_leader =
             status.role != Role::Candidate && status.leader.is_some_and(|it| is_connected(&status, it));
+        self.presence.observe_log(status.last, status.removed.map(|removal| removal.at));
         let presence = self.presence.observe(self.began.elapsed(), status.removed.is_some(), has_leader);
         self.observe(&status, &status.membership);
         self.autopilot.hints().for_each(|(node, address)| self.node.suggest_address(node, address));
