@@ -16,6 +16,17 @@ options! {
         bcrypt_cost: u32 = [10] in [4 ..= 31],
         /// The maximum number of connections per port. Further clients wait. Each connection uses a file descriptor, and the log needs some too.
         connections_max: usize = [65_536] in [1 ..],
+        /// The maximum size of a write request in bytes. The node's `command_bytes_max` must be somewhat higher.
+        request_bytes_max: usize = [1536 KiB] in [1 ..= 32 MiB],
+        /// The maximum number of conditions of a transaction, and of operations in each of its branches.
+        transaction_operations_max: usize = [128] in [1 ..],
     }
     ignored { busy_poll: bool = true, }
+}
+
+impl ServerConfig {
+    /// Returns the maximum size of a decoded message: the largest request plus some overhead, as in etcd.
+    pub(crate) const fn message_bytes_max(&self) -> usize {
+        self.request_bytes_max + (512 << 10)
+    }
 }

@@ -52,6 +52,6 @@ pub use accounts::{Access, AccountChange, AccountRefusal, Caller, Hidden};
 pub use compat::Offer;
 pub use config::ServerConfig;
 pub use member::{VERSION, member_id};
-pub use server::{PortServices, Retention, Server, Tls};
+pub use server::{PeerTls, PeerTlsConfig, PortServices, Protocols, Retention, Server, Tls, TlsConfig};
 pub use snapshot::snapshot_to_backup;
 pub use state::{Alarm, Announcement, Answer, Command, Feeds, Refusal, State, StateSnapshot};

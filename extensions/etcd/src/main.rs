@@ -2,9 +2,15 @@
 
 #![allow(unreachable_pub, reason = "nothing in a program is reached from outside")]
 
+mod clients;
 mod flags;
+mod listen;
+mod peers;
 mod restore;
 mod run;
+mod self_signed;
+mod systemd;
+mod wal_directory;
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -50,7 +56,8 @@ fn parse_and_run() -> Result<(), String> {
         Action::Local(flags) => (flags.clone(), Settings::local(&flags)?),
     };
     flags.logging()?.init();
-    flags.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    let of_settings = members.iter().take(1).flat_map(|member| &member.warnings);
+    flags.warnings.iter().chain(of_settings).for_each(|warning| tracing::warn!("{warning}"));
     limit_connections(&mut members);
     run_all(members)
 }

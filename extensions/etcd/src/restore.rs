@@ -69,7 +69,7 @@ async fn restore_with<E: Engine>(backup: &Path, settings: &Settings) -> Result<(
         ));
     }
     let new = NewCluster { name: cluster.clone(), members: members.iter().map(|(id, _)| *id).collect() };
-    let log = FileLog::open(settings.data.join("log")).map_err(|error| error.to_string())?;
+    let log = FileLog::open(&settings.log).map_err(|error| error.to_string())?;
     let backup = open().await?;
     let restored =
         restore_backup::<E, _>(old_cluster.as_str(), backup, &new, (*id, log), State::default()).await;

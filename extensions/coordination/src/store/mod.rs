@@ -21,6 +21,7 @@ use crate::store::leases::{LeaseClock, Leases, TTL_SECONDS_MAX, TTL_SECONDS_MIN}
 use crate::store::plan::Plan;
 pub use crate::store::snapshot::StoreSnapshot;
 use crate::store::write_txn::WriteTxn;
+use crate::transaction::limits::PARTS_MAX;
 use crate::transaction::{Transaction, TransactionAnswer};
 use crate::watch::Watches;
 
@@ -54,13 +55,7 @@ impl StateMachine for Store {
     type Snapshot = StoreSnapshot;
 
     fn apply(&mut self, at: ApplyContext, command: Command) -> Answer {
-        let before = self.contents.revision();
-        let response = self.execute(at, command);
-        let created: usize = self.contents.changes_from(before.next()).map(|(_, events)| events.len()).sum();
-        // Reclaim faster than the history grows, so that the compacted part is eventually freed.
-        self.contents.reclaim(RECLAIMED_MIN + 2 * created);
-        self.watches.dispatch(&self.contents);
-        response
+        self.apply_with_limit(at, command, PARTS_MAX)
     }
 
     /// Returns a timer that is due at once while more leases have expired than the last command could end.
@@ -110,12 +105,38 @@ impl Store {
     /// # Errors
     /// The [`Refusal`] that the transaction would get if it were proposed.
     pub fn preview(&self, transaction: &Transaction) -> Result<TransactionAnswer, Refusal> {
+        self.preview_with_limit(transaction, PARTS_MAX)
+    }
+
+    /// Returns the response like [`preview`](Self::preview), for a transaction of up to `operations_max` operations instead of 128.
+    ///
+    /// # Errors
+    /// The [`Refusal`] that [`apply_with_limit`](Self::apply_with_limit) would return.
+    pub fn preview_with_limit(
+        &self,
+        transaction: &Transaction,
+        operations_max: usize,
+    ) -> Result<TransactionAnswer, Refusal> {
         let (mut contents, mut leases) = (self.contents.clone(), self.leases.clone());
-        let plan = Plan::new(transaction, &contents, &leases)?;
+        let plan = Plan::new(transaction, &contents, &leases, operations_max)?;
         Ok(WriteTxn::new(&mut contents, &mut leases).transact(transaction, plan))
     }
 
-    fn execute(&mut self, at: ApplyContext, command: Command) -> Answer {
+    /// Applies a command whose transaction may have `operations_max` operations instead of 128. All replicas must pass the same limit.
+    ///
+    /// # Errors
+    /// The reason why the command was rejected.
+    pub fn apply_with_limit(&mut self, at: ApplyContext, command: Command, operations_max: usize) -> Answer {
+        let before = self.contents.revision();
+        let response = self.execute(at, command, operations_max);
+        let created: usize = self.contents.changes_from(before.next()).map(|(_, events)| events.len()).sum();
+        // Reclaim faster than the history grows, so that the compacted part is eventually freed.
+        self.contents.reclaim(RECLAIMED_MIN + 2 * created);
+        self.watches.dispatch(&self.contents);
+        response
+    }
+
+    fn execute(&mut self, at: ApplyContext, command: Command, operations_max: usize) -> Answer {
         match command {
             Command::Elapsed { since_ms, waited_ms } => self.leases.elapse(since_ms, waited_ms),
             _ => self.leases.advance(at.time),
@@ -124,7 +145,7 @@ impl Store {
         self.expire_leases();
         match command {
             Command::Transaction(transaction) => {
-                let plan = Plan::new(&transaction, &self.contents, &self.leases)?;
+                let plan = Plan::new(&transaction, &self.contents, &self.leases, operations_max)?;
                 let txn = WriteTxn::new(&mut self.contents, &mut self.leases);
                 Ok(Done::Transaction(txn.transact(&transaction, plan)))
             }

@@ -35,8 +35,9 @@ impl Plan {
         transaction: &Transaction,
         contents: &Contents,
         leases: &Leases,
+        operations_max: usize,
     ) -> Result<Self, Refusal> {
-        transaction.check()?;
+        transaction.check_with_limit(operations_max)?;
         let (keys_left, bytes_left) = (KEYS_MAX, BYTES_MAX);
         let mut planner = Planner {
             contents,

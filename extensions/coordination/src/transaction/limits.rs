@@ -11,6 +11,8 @@ use crate::transaction::steps::{Branches, Step, steps};
 
 /// Maximum number of conditions, and of operations per branch. A nested transaction may use what its parent leaves unused.
 pub(crate) const PARTS_MAX: usize = 128;
+/// Maximum nesting depth, whatever the limit of operations is.
+const DEPTH_MAX: usize = PARTS_MAX;
 
 impl Transaction {
     /// Validates the transaction without accessing the store, so that an invalid transaction need not reach the log.
@@ -18,27 +20,40 @@ impl Transaction {
     /// # Errors
     /// The [`Refusal`] that every replica would return.
     pub fn check(&self) -> Result<(), Refusal> {
-        check_length(Branches::of(self), PARTS_MAX)?;
+        self.check_with_limit(PARTS_MAX)
+    }
+
+    /// Validates the transaction like [`check`](Self::check), with `operations_max` instead of 128 conditions and operations per branch.
+    ///
+    /// # Errors
+    /// The [`Refusal`] that [`Store::apply_with_limit`](crate::Store::apply_with_limit) would return.
+    pub fn check_with_limit(&self, operations_max: usize) -> Result<(), Refusal> {
+        check_length(Branches::of(self), operations_max, operations_max, 0)?;
         // A single operation cannot conflict.
         let mut outcomes =
             [&self.success, &self.failure].into_iter().filter(|operations| operations.len() > 1);
         outcomes.try_for_each(|operations| WriteSet::of(operations).map(drop))
     }
+
+    /// Returns true if [`check`](Self::check) rejects the transaction as too long.
+    pub fn exceeds_default_limit(&self) -> bool {
+        matches!(check_length(Branches::of(self), PARTS_MAX, PARTS_MAX, 0), Err(Refusal::TooLong { .. }))
+    }
 }
 
-/// Checks the size limit `left`, and rejects empty keys. The recursion is bounded, because each nesting level reduces `left`.
-fn check_length(transaction: Branches<'_>, left: usize) -> Result<(), Refusal> {
+/// Checks that a transaction at nesting level `depth` fits into the `left` of `max` operations, and rejects empty keys.
+fn check_length(transaction: Branches<'_>, max: usize, left: usize, depth: usize) -> Result<(), Refusal> {
     let Branches { conditions, success, failure } = transaction;
-    let count = |operations| steps(operations).take(left + 1).count();
+    let count = |operations| steps(operations).take(left.saturating_add(1)).count();
     let longest = conditions.len().max(count(success)).max(count(failure));
-    if longest > left {
-        return Err(Refusal::TooLong { max: PARTS_MAX });
+    if longest > left || depth > DEPTH_MAX {
+        return Err(Refusal::TooLong { max });
     }
     if conditions.iter().any(|condition| is_empty_key(&condition.range)) {
         return Err(Refusal::EmptyKey);
     }
     steps(success).chain(steps(failure)).try_for_each(|step| match step {
-        Step::Transaction(inner) => check_length(inner, left - longest),
+        Step::Transaction(inner) => check_length(inner, max, left - longest, depth + 1),
         Step::Put(put) if put.key.is_empty() => Err(Refusal::EmptyKey),
         Step::Delete(delete) if is_empty_key(&delete.range) => Err(Refusal::EmptyKey),
         Step::Range(query) if is_empty_key(&query.range) => Err(Refusal::EmptyKey),
@@ -217,6 +232,10 @@ mod tests {
             (1..depth).fold(Transaction::new(), |inner, _| Transaction::new().then_transaction(inner))
         };
         assert_eq!(deep(PARTS_MAX).check(), Ok(()));
+        assert!(long(PARTS_MAX + 1).exceeds_default_limit() && !long(PARTS_MAX).exceeds_default_limit());
+        assert_eq!(long(1000).check_with_limit(1000), Ok(()));
+        assert_eq!(long(11).check_with_limit(10), Err(Refusal::TooLong { max: 10 }));
+        assert_eq!(deep(1000).check_with_limit(usize::MAX), Err(Refusal::TooLong { max: usize::MAX }));
         assert_eq!(deep(1000).check(), Err(Refusal::TooLong { max: PARTS_MAX }));
     }
 }

@@ -1,18 +1,25 @@
-//! Parses etcd's flags: with 1 or 2 dashes, with `=` or a space, or as environment variables such as `ETCD_NAME`.
+//! Parses etcd's flags: with 1 or 2 dashes, with `=` or a space, or as environment variables such as `ETCD_NAME`, or from a file.
 
+mod file;
+mod limits;
+mod ports;
 mod settings;
 mod table;
 #[cfg(test)]
 mod tests;
+mod tls;
 mod url;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+pub use ports::Port;
 use program::{LogFormat, Logging};
 pub use settings::{EngineChoice, Origin, Settings};
 use table::{Effect, TABLE};
+pub use tls::{ClientTlsSettings, PeerTlsSettings, SelfSigned};
 use tracing::Level;
+pub use url::{host, socket_path};
 
 /// The flags that were given, by name.
 #[derive(Clone, Default, Debug)]
@@ -20,6 +27,14 @@ pub struct Flags {
     values: BTreeMap<&'static str, String>,
     /// Warnings about ignored flags, to be logged at startup.
     pub warnings: Vec<String>,
+}
+
+/// A flag from the command line or from the environment.
+struct Given {
+    entry: &'static table::Entry,
+    value: String,
+    /// The flag or the variable as the operator wrote it, for messages.
+    spelling: String,
 }
 
 /// The action that the command line requests.
@@ -44,7 +59,7 @@ impl Action {
         arguments: impl IntoIterator<Item = String>,
         environment: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, String> {
-        let mut flags = Flags::default();
+        let mut given = Vec::new();
         let mut arguments = arguments.into_iter().peekable();
         let is_local = arguments.next_if(|word| word.trim_end() == "local").is_some();
         let snapshot_file = match arguments.next_if(|word| word == "restore") {
@@ -75,20 +90,9 @@ impl Action {
                 None if entry.is_switch => "true".to_owned(),
                 None => arguments.next().ok_or_else(|| format!("--{name} needs a value: --{name}=VALUE"))?,
             };
-            flags.set(entry, value.trim(), &format!("--{name}"))?;
+            given.push(Given { entry, value, spelling: format!("--{name}") });
         }
-        for (variable, value) in environment {
-            let Some(name) = variable.strip_prefix("ETCD_") else { continue };
-            let name = name.to_ascii_lowercase().replace('_', "-");
-            match table::find(&name) {
-                Some(entry) if !flags.values.contains_key(entry.name) => {
-                    flags.set(entry, value.trim(), &variable)?;
-                }
-                Some(_) => {}
-                // Kubernetes sets such variables for a service called etcd, so an unknown name is not an error.
-                None => flags.warnings.push(format!("{variable} names no flag, and is ignored")),
-            }
-        }
+        let flags = Flags::merge(given, environment, snapshot_file.is_some())?;
         Ok(match snapshot_file {
             Some(file) => Self::Restore(file.into(), flags),
             None if is_local => Self::Local(flags),
@@ -112,9 +116,48 @@ fn version() -> String {
 }
 
 impl Flags {
+    /// Combines the sources of flags as etcd does. A flag takes precedence over its variable, and a configuration file replaces all
+    /// flags and variables. With `extends_file`, as for `restore`, the flags take precedence over the file instead.
+    fn merge(
+        mut given: Vec<Given>,
+        environment: impl IntoIterator<Item = (String, String)>,
+        extends_file: bool,
+    ) -> Result<Self, String> {
+        let (mut flags, mut unknown, arguments) = (Self::default(), Vec::new(), given.len());
+        for (variable, value) in environment {
+            let Some(name) = variable.strip_prefix("ETCD_") else { continue };
+            match table::find(&name.to_ascii_lowercase().replace('_', "-")) {
+                Some(entry) if given.iter().any(|given| given.entry.name == entry.name) => {}
+                Some(entry) => given.push(Given { entry, value, spelling: variable }),
+                // Kubernetes sets such variables for a service called etcd, so an unknown name is not an error.
+                None => unknown.push(format!("{variable} names no flag, and is ignored")),
+            }
+        }
+        let file =
+            given.iter().rfind(|given| given.entry.name == "config-file").map(|file| file.value.trim());
+        let file = file.filter(|path| !path.is_empty());
+        if let Some(path) = file {
+            flags.read_file(path)?;
+        }
+        for (position, Given { entry, value, spelling }) in given.iter().enumerate() {
+            match file {
+                _ if entry.name == "config-file" => {}
+                Some(path) if !(extends_file && position < arguments) => {
+                    flags.warnings.push(format!(
+                        "{spelling} is ignored because of --config-file, as in etcd; set it in {path}"
+                    ));
+                }
+                _ => flags.set(entry, value.trim(), spelling)?,
+            }
+        }
+        flags.warnings.append(&mut unknown);
+        Ok(flags)
+    }
+
     /// Records a flag's value, warns about it or rejects it. `given_as` is the operator's spelling, for messages.
     fn set(&mut self, entry: &'static table::Entry, value: &str, given_as: &str) -> Result<(), String> {
-        let is_off = value.is_empty() || entry.is_switch && is_off(value);
+        let is_off =
+            value.is_empty() || entry.is_switch && is_off(value) || (entry.name, value) == ("proxy", "off");
         match entry.effect {
             Effect::Supported { .. } | Effect::Deprecated(_)
                 if entry.is_switch && !is_off && !is_on(value) =>

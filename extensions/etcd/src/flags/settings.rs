@@ -6,10 +6,13 @@ use std::time::Duration;
 
 use program::{duration, size};
 use quorate::{NodeConfig, NodeId};
-use quorate_etcd::{Announcement, PortServices, Retention, ServerConfig, member_id};
+use quorate_etcd::{Announcement, Retention, ServerConfig, member_id};
 
 use super::Flags;
-use super::url::{address, is_encrypted, list};
+use super::limits::{COMMAND_BYTES_MAX, with_limits};
+use super::ports::{self, Port};
+use super::tls::{ClientTlsSettings, PeerTlsSettings, Side};
+use super::url::{address, list};
 
 /// Interval at which the members compare state digests. The store updates its digest incrementally, so a comparison costs 1 entry per member.
 const COMPARED_EVERY_ENTRIES: u64 = 10_000;
@@ -23,47 +26,24 @@ pub struct Settings {
     /// The name and URLs that the member publishes.
     pub announcement: Announcement,
     pub data: PathBuf,
+    /// The directory of the log and its snapshots.
+    pub log: PathBuf,
     pub engine: EngineChoice,
     pub ports: Vec<Port>,
-    pub tls: Option<TlsFiles>,
-    /// The listen address for peers.
-    pub peer_address: String,
+    pub tls: Option<ClientTlsSettings>,
+    pub peer_ports: Vec<Port>,
+    /// Whether other sockets may listen on the same TCP ports.
+    pub reuses_ports: bool,
     /// The file with the secret that all members share.
     pub peer_secret: Option<PathBuf>,
     /// The certificates for peer connections, if these use TLS.
-    pub peer_tls: Option<PeerTlsFiles>,
+    pub peer_tls: Option<PeerTlsSettings>,
     pub origin: Origin,
     pub node_config: NodeConfig,
     pub server: ServerConfig,
     pub retention: Option<Retention>,
-}
-
-/// A port for clients.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Port {
-    pub address: String,
-    pub is_encrypted: bool,
-    pub services: PortServices,
-}
-
-/// The TLS files of the client ports.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct TlsFiles {
-    pub certificate: PathBuf,
-    pub key: PathBuf,
-    /// The authority that signs client certificates, if these are required.
-    pub authority: Option<PathBuf>,
-    /// Whether the common name of a client certificate identifies a user.
-    pub names_users: bool,
-}
-
-/// The TLS files of the peer port.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct PeerTlsFiles {
-    pub certificate: PathBuf,
-    pub key: PathBuf,
-    /// The authority that signs the certificates of all members.
-    pub authority: PathBuf,
+    /// Warnings about values that do not have their full effect, to be logged at startup.
+    pub warnings: Vec<String>,
 }
 
 /// A member's identity and initial cluster. Taken from the flags at the first start, and from `origin.json` at later starts.
@@ -105,42 +85,46 @@ impl Settings {
     /// A message that names the flag and the remedy.
     pub fn from_flags(flags: &Flags) -> Result<Self, String> {
         let name = flags.value("name").to_owned();
-        let client_listeners = list("listen-client-urls", flags.value("listen-client-urls"))?;
-        let peer_listeners = list("listen-peer-urls", flags.value("listen-peer-urls"))?;
-        let [peer_listener] = &peer_listeners[..] else {
-            return Err("--listen-peer-urls: give one URL; http://0.0.0.0:2380 listens everywhere".to_owned());
+        let advertised = |flag, listen_flag| {
+            let flag = if flags.given(flag).is_some() { flag } else { listen_flag };
+            list(flag, flags.value(flag))
         };
-        let given = |flag| flags.given(flag);
-        let flag = "initial-advertise-peer-urls";
-        let peer_urls = given(flag).map_or_else(|| Ok(peer_listeners.clone()), |urls| list(flag, urls))?;
-        let flag = "advertise-client-urls";
-        let client_urls =
-            given(flag).map_or_else(|| Ok(client_listeners.clone()), |urls| list(flag, urls))?;
-        let flag = "listen-metrics-urls";
-        let metrics_urls = given(flag).map_or_else(|| Ok(Vec::new()), |urls| list(flag, urls))?;
-        let port = |url: &String, services| Port {
-            address: address(url).to_owned(),
-            is_encrypted: is_encrypted(url),
-            services,
-        };
-        let ports = client_listeners.iter().map(|url| port(url, PortServices::Everything));
-        let ports: Vec<_> =
-            ports.chain(metrics_urls.iter().map(|url| port(url, PortServices::Metrics))).collect();
+        let (ports, peer_ports) = (ports::for_clients(flags)?, ports::for_peers(flags)?);
+        let peer_urls = advertised("initial-advertise-peer-urls", "listen-peer-urls")?;
+        let client_urls = advertised("advertise-client-urls", "listen-client-urls")?;
         let data = flags.given("data-dir").map_or_else(|| format!("{name}.etcd").into(), PathBuf::from);
         let node_config = node_config(flags)?;
+        let mut warnings = Vec::new();
         Ok(Self {
-            data,
             engine: flags.value("engine").parse()?,
-            tls: tls(flags, ports.iter().any(|port| port.is_encrypted))?,
+            tls: Side {
+                flags,
+                data: &data,
+                ports: &ports,
+                advertised_urls: &client_urls,
+                warnings: &mut warnings,
+            }
+            .client_tls()?,
+            peer_tls: Side {
+                flags,
+                data: &data,
+                ports: &peer_ports,
+                advertised_urls: &peer_urls,
+                warnings: &mut warnings,
+            }
+            .peer_tls()?,
+            log: flags.given("wal-dir").map_or_else(|| data.clone(), PathBuf::from).join("log"),
+            data,
             ports,
-            peer_address: address(peer_listener).to_owned(),
-            peer_secret: given("peer-secret-file").map(PathBuf::from),
-            peer_tls: peer_tls(flags, is_encrypted(peer_listener))?,
+            peer_ports,
+            reuses_ports: flags.is_on("socket-reuse-port"),
+            peer_secret: flags.given("peer-secret-file").map(PathBuf::from),
             origin: origin(flags, &name, &peer_urls)?,
-            server: server(flags, &node_config)?,
+            server: with_limits(server(flags, &node_config)?, flags, &mut warnings)?,
             node_config,
-            retention: retention(flags)?,
+            retention: retention(flags, &mut warnings)?,
             announcement: Announcement { name, peer_urls, client_urls, awaits_vote: false },
+            warnings,
         })
     }
 
@@ -151,7 +135,7 @@ impl Settings {
     pub fn local(flags: &Flags) -> Result<Vec<Self>, String> {
         let ports = [("n1", 2379), ("n2", 22_379), ("n3", 32_379)];
         let cluster = ports.map(|(name, port)| format!("{name}=http://127.0.0.1:{}", port + 1)).join(",");
-        let data = PathBuf::from(flags.given("data-dir").unwrap_or("local.etcd"));
+        let data = flags.given("data-dir").unwrap_or("local.etcd");
         let member = |(name, port): (&str, u16)| {
             let (client, peer) =
                 (format!("http://127.0.0.1:{port}"), format!("http://127.0.0.1:{}", port + 1));
@@ -162,7 +146,10 @@ impl Settings {
             let flags = flags.with_value("listen-client-urls", client).with_value("listen-peer-urls", peer);
             let flags = flags.with_value("advertise-client-urls", String::new());
             let flags = flags.with_value("initial-advertise-peer-urls", String::new());
-            Self::from_flags(&flags).map(|settings| Self { data: data.join(name), ..settings })
+            let wal = flags.given("wal-dir").map(|wal| format!("{wal}/{name}")).unwrap_or_default();
+            Self::from_flags(
+                &flags.with_value("data-dir", format!("{data}/{name}")).with_value("wal-dir", wal),
+            )
         };
         ports.into_iter().map(member).collect()
     }
@@ -202,7 +189,7 @@ fn origin(flags: &Flags, name: &str, peer_urls: &[String]) -> Result<Origin, Str
         ));
     }
     let own_id = id(listed_urls);
-    let members: Vec<_> = members.iter().map(|(_, urls)| (id(urls), address(&urls[0]).to_owned())).collect();
+    let members: Vec<_> = members.iter().map(|(_, urls)| (id(urls), address(&urls[0]))).collect();
     Ok(Origin { id: own_id, joins, members, cluster })
 }
 
@@ -216,6 +203,7 @@ fn node_config(flags: &Flags) -> Result<NodeConfig, String> {
         .heartbeat(heartbeat)
         .election_timeout_min(election)
         .election_timeout_max(election.saturating_mul(2))
+        .command_bytes_max(COMMAND_BYTES_MAX)
         .compare_every_entries(COMPARED_EVERY_ENTRIES)
         .snapshot_every_bytes(SNAPSHOT_EVERY_BYTES)
         .snapshot_every_entries(SNAPSHOT_EVERY_ENTRIES)
@@ -259,11 +247,18 @@ fn server(flags: &Flags, node_config: &NodeConfig) -> Result<ServerConfig, Strin
     Ok(config)
 }
 
-fn retention(flags: &Flags) -> Result<Option<Retention>, String> {
+fn retention(flags: &Flags, warnings: &mut Vec<String>) -> Result<Option<Retention>, String> {
     let (mode, amount) = (flags.value("auto-compaction-mode"), flags.value("auto-compaction-retention"));
     let invalid = |remedy: &str| format!("--auto-compaction-retention={amount}: {remedy}");
     let retention = match mode {
         "periodic" => Retention::Time(duration::hours(amount).map_err(|remedy| invalid(&remedy))?),
+        // etcd takes the nanoseconds of a time as a number of revisions, and so never compacts.
+        "revision" if size::count(amount).is_err() && duration::hours(amount).is_ok() => {
+            warnings.push(invalid(
+                "with --auto-compaction-mode=revision, a time compacts nothing; write a number of revisions",
+            ));
+            return Ok(None);
+        }
         "revision" => Retention::Revisions(
             size::count(amount).map_err(|_| invalid("write a number of revisions, such as 1000"))?,
         ),
@@ -271,39 +266,4 @@ fn retention(flags: &Flags) -> Result<Option<Retention>, String> {
     };
     let is_off = matches!(retention, Retention::Time(Duration::ZERO) | Retention::Revisions(0));
     Ok(Some(retention).filter(|_| !is_off))
-}
-
-fn tls(flags: &Flags, is_needed: bool) -> Result<Option<TlsFiles>, String> {
-    let file = |flag| flags.given(flag).map(PathBuf::from);
-    let (certificate, key) = match (file("cert-file"), file("key-file"), is_needed) {
-        (Some(certificate), Some(key), true) => (certificate, key),
-        (None, None, false) => return Ok(None),
-        (_, _, true) => return Err("an https:// URL needs --cert-file and --key-file".to_owned()),
-        (_, _, false) => {
-            return Err(
-                "--cert-file or --key-file is given; write https:// in --listen-client-urls".to_owned()
-            );
-        }
-    };
-    let authority = file("trusted-ca-file");
-    if authority.is_none() && flags.is_on("client-cert-auth") {
-        return Err(
-            "--client-cert-auth needs --trusted-ca-file, which signs the clients' certificates".to_owned()
-        );
-    }
-    Ok(Some(TlsFiles { certificate, key, authority, names_users: flags.is_on("client-cert-auth") }))
-}
-
-fn peer_tls(flags: &Flags, is_needed: bool) -> Result<Option<PeerTlsFiles>, String> {
-    let files = ["peer-cert-file", "peer-key-file", "peer-trusted-ca-file"];
-    match (files.map(|flag| flags.given(flag).map(PathBuf::from)), is_needed) {
-        ([Some(certificate), Some(key), Some(authority)], true) => {
-            Ok(Some(PeerTlsFiles { certificate, key, authority }))
-        }
-        ([None, None, None], false) => Ok(None),
-        (_, true) => Err(format!("an https:// URL in --listen-peer-urls needs --{}", files.join(", --"))),
-        (_, false) => {
-            Err("a certificate for members is given; write https:// in --listen-peer-urls".to_owned())
-        }
-    }
 }

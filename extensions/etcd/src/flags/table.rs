@@ -53,28 +53,30 @@ const fn refused_switch(name: &'static str, remedy: &'static str) -> Entry {
 }
 
 const NO_DATABASE_FILE: &str = "the state is in memory, and the log is rewritten as it grows";
-const NO_PEER_FILTER: &str =
-    "every certificate that --peer-trusted-ca-file signed is admitted; give --peer-secret-file as well";
-const ONE_PEER_CERTIFICATE: &str = "give --peer-cert-file a certificate that is valid for server and client";
-const TLS_1_3: &str = "clients and members use TLS 1.3";
 const NO_DISCOVERY: &str = "list the members with --initial-cluster";
 const ALWAYS_ENABLED: &str = "this is always enabled";
 const STANDARD_ERROR: &str = "lines go to standard error";
 const NO_TRACES: &str = "requests are not traced";
 const NO_VERSION_2: &str = "there is no version 2 of the interface; use version 3";
-const ONE_LOG: &str = "the log and its snapshots are in --data-dir";
 
 pub(super) const TABLE: &[Entry] = &[
     supported("name", "default", "the member's name"),
     supported("data-dir", "", "the data directory; NAME.etcd unless given"),
+    supported("wal-dir", "", "the directory for the log and its snapshots; --data-dir unless given"),
+    supported("config-file", "", "a YAML file that replaces all other flags and variables"),
     supported("engine", "raft", "raft, multi-paxos or paxos; the same on all members"),
     supported("listen-client-urls", "http://localhost:2379", "the URLs to listen on for clients"),
+    supported(
+        "listen-client-http-urls",
+        "",
+        "the URLs to listen on for plain HTTP; --listen-client-urls then serve only gRPC",
+    ),
     supported(
         "advertise-client-urls",
         "",
         "the URLs that clients connect to; as --listen-client-urls unless given",
     ),
-    supported("listen-peer-urls", "http://localhost:2380", "the URL to listen on for other members"),
+    supported("listen-peer-urls", "http://localhost:2380", "the URLs to listen on for other members"),
     supported(
         "initial-advertise-peer-urls",
         "",
@@ -88,6 +90,24 @@ pub(super) const TABLE: &[Entry] = &[
     ),
     supported("peer-key-file", "", "the private key of that certificate"),
     supported("peer-trusted-ca-file", "", "the authority that signs the certificates of all members"),
+    supported_switch(
+        "peer-client-cert-auth",
+        "false",
+        "whether --peer-trusted-ca-file is required; with that file, members always need a certificate",
+    ),
+    supported(
+        "peer-client-cert-file",
+        "",
+        "the certificate for dialling other members; --peer-cert-file unless given",
+    ),
+    supported("peer-client-key-file", "", "the private key of that certificate"),
+    supported("peer-cert-allowed-cn", "", "the common names that the certificates of members may have"),
+    supported("peer-cert-allowed-hostname", "", "hosts, of which the certificate of a member must name one"),
+    supported_switch(
+        "peer-auto-tls",
+        "false",
+        "whether to encrypt, without authentication, if no --peer-cert-file is given",
+    ),
     supported(
         "initial-cluster",
         "",
@@ -132,6 +152,20 @@ pub(super) const TABLE: &[Entry] = &[
         "false",
         "whether clients need a certificate, which then names their user",
     ),
+    supported("client-cert-allowed-cn", "", "the common names that client certificates may have"),
+    supported("client-cert-allowed-hostname", "", "hosts, of which a client certificate must name one"),
+    supported_switch(
+        "auto-tls",
+        "false",
+        "whether to generate a self-signed certificate if no --cert-file is given",
+    ),
+    supported("self-signed-cert-validity", "1", "years for which a generated certificate is valid"),
+    supported("tls-min-version", "TLS1.2", "the lowest version for clients: TLS1.2 or TLS1.3"),
+    supported("tls-max-version", "TLS1.3", "the highest version for clients"),
+    supported("cipher-suites", "", "the cipher suites of TLS 1.2; all with ECDHE and AEAD unless given"),
+    supported_switch("socket-reuse-port", "false", "whether other sockets may listen on the same ports"),
+    supported("max-request-bytes", "1572864", "the maximum size of a write request, up to 32 MiB"),
+    supported("max-txn-ops", "128", "the maximum number of operations in a transaction"),
     supported("auth-token-ttl", "86400", "seconds for which a user stays logged in"),
     supported("bcrypt-cost", "10", "the bcrypt cost of password hashes, from 4 to 31"),
     deprecated_switch("busy-poll", "members do not busy-poll"),
@@ -149,7 +183,7 @@ pub(super) const TABLE: &[Entry] = &[
     ignored_switch("stop-grpc-service-on-defrag", NO_DATABASE_FILE),
     ignored("snapshot-catchup-entries", "16 MiB of log are kept behind a snapshot"),
     ignored("max-learners", "there may be 1024 members, learners included"),
-    ignored("wait-cluster-ready-timeout", "clients are accepted once the cluster works"),
+    ignored("wait-cluster-ready-timeout", "the wait is 2 election timeouts"),
     ignored("downgrade-check-time", "there are no downgrades"),
     ignored("v2-deprecation", NO_VERSION_2),
     ignored("raft-read-timeout", "members detect unresponsive peers automatically"),
@@ -190,46 +224,37 @@ pub(super) const TABLE: &[Entry] = &[
     ignored_switch("enable-lease-checkpoint-persist", "leases keep their time when another member leads"),
     ignored_switch("memory-mlock", "the system decides what it keeps in memory"),
     ignored_switch("enable-pprof", "the program is not written in Go"),
-    refused("config-file", "give its settings as flags, or as variables such as ETCD_NAME"),
-    refused("wal-dir", ONE_LOG),
-    refused("listen-client-http-urls", "HTTP and gRPC share --listen-client-urls"),
-    refused("max-txn-ops", "a transaction has 128 operations at most; leave it out"),
-    refused("max-request-bytes", "a request has 1.5 MiB at most; leave it out"),
+    ignored_switch("unsafe-no-fsync", "every acknowledged write is synced to disk"),
+    ignored_switch("enable-v2", NO_VERSION_2),
+    ignored("proxy-failure-wait", NO_VERSION_2),
+    ignored("proxy-refresh-interval", NO_VERSION_2),
+    ignored("proxy-dial-timeout", NO_VERSION_2),
+    ignored("proxy-write-timeout", NO_VERSION_2),
+    ignored("proxy-read-timeout", NO_VERSION_2),
+    ignored("discovery-proxy", NO_DISCOVERY),
+    ignored("discovery-fallback", NO_DISCOVERY),
+    ignored_switch("debug", "give --log-level=debug"),
+    ignored("log-package-levels", "give --log-level"),
+    ignored("log-output", STANDARD_ERROR),
+    refused("proxy", "there is no proxy for version 2 of the interface; write off"),
+    refused(
+        "peer-crl-file",
+        "revoked certificates are not looked up; list the valid ones in --peer-cert-allowed-cn",
+    ),
     refused("discovery", NO_DISCOVERY),
     refused("discovery-srv", NO_DISCOVERY),
     refused("discovery-srv-name", NO_DISCOVERY),
     refused("discovery-endpoints", NO_DISCOVERY),
     refused("discovery-token", NO_DISCOVERY),
-    refused("discovery-proxy", NO_DISCOVERY),
-    refused("discovery-fallback", NO_DISCOVERY),
     refused(
         "client-crl-file",
         "revoked certificates are not looked up; sign new ones with another authority",
     ),
-    refused("client-cert-allowed-hostname", "every certificate that --trusted-ca-file signed is admitted"),
-    refused("peer-crl-file", NO_PEER_FILTER),
-    refused("peer-cert-allowed-cn", NO_PEER_FILTER),
-    refused("peer-cert-allowed-hostname", NO_PEER_FILTER),
-    refused("peer-client-cert-file", ONE_PEER_CERTIFICATE),
-    refused("peer-client-key-file", ONE_PEER_CERTIFICATE),
     ignored_switch("peer-skip-client-san-verification", ALWAYS_ENABLED),
     ignored("client-cert-file", "the server opens no client connections to itself"),
     ignored("client-key-file", "the server opens no client connections to itself"),
-    ignored("self-signed-cert-validity", "the server generates no certificates"),
-    ignored("cipher-suites", TLS_1_3),
-    ignored("tls-min-version", TLS_1_3),
-    ignored("tls-max-version", TLS_1_3),
-    ignored_switch("peer-client-cert-auth", "with https:// this is always enabled"),
-    refused_switch("auto-tls", "make a certificate, and give --cert-file and --key-file"),
-    refused_switch(
-        "peer-auto-tls",
-        "make certificates, and give --peer-cert-file, --peer-key-file and --peer-trusted-ca-file",
-    ),
-    refused_switch("socket-reuse-port", "two members can't share a port"),
-    refused_switch("enable-v2", NO_VERSION_2),
     refused("enable-v2v3", NO_VERSION_2),
     refused_switch("enable-grpc-gateway", "there is no JSON interface; use gRPC"),
-    refused_switch("unsafe-no-fsync", "every acknowledged write is synced to disk"),
     refused_switch("force-new-cluster", "see docs/recovery.md for what to do when a majority is lost"),
 ];
 

@@ -83,7 +83,10 @@ fn helm_chart_flags_are_parsed() {
     let members = [(id(urls), "10.0.0.1:2380"), (id("http://10.0.0.2:2380"), "10.0.0.2:2380")];
     assert_eq!(settings.origin.members, members.map(|(id, address)| (id, address.to_owned())));
     assert_eq!(settings.origin.id, id(urls));
-    assert_eq!((&*settings.peer_address, &*settings.ports[0].address), ("0.0.0.0:2380", "0.0.0.0:2379"));
+    assert_eq!(
+        (&*settings.peer_ports[0].address, &*settings.ports[0].address),
+        ("0.0.0.0:2380", "0.0.0.0:2379")
+    );
     assert_eq!(settings.announcement.client_urls, ["http://10.0.0.1:2379"]);
     assert_eq!(settings.retention, Some(Retention::Time(Duration::from_secs(3600))));
 }
@@ -92,19 +95,33 @@ fn helm_chart_flags_are_parsed() {
 fn invalid_flag_error_names_flag_and_remedy() {
     for (arguments, expected) in [
         (&["--lisen-client-urls=http://a:1"][..], "--lisen-client-urls is no flag"),
-        (&["--cert-file=server.crt"], "write https:// in --listen-client-urls"),
-        (&["--auto-tls"], "--auto-tls is not supported"),
+        (&["--proxy=on"], "--proxy is not supported"),
+        (&["--config-file=/nowhere"], "--config-file=/nowhere: "),
+        (&["--max-txn-ops=0"], "--max-txn-ops=0: write a number above 0"),
+        (&["--listen-client-urls=unix://"], "write unix:///PATH"),
+        (&["--listen-client-http-urls=http://localhost:2379"], "choose another port"),
+        (
+            &["--listen-peer-urls=https://a:1", "--peer-auto-tls", "--peer-cert-allowed-cn=a"],
+            "--peer-trusted-ca-file",
+        ),
+        (
+            &[
+                "--listen-client-urls=https://a:1",
+                "--auto-tls",
+                "--tls-min-version=TLS1.3",
+                "--tls-max-version=TLS1.2",
+            ],
+            "is above",
+        ),
         (&["serve"], "\"serve\" is not a flag"),
         (&["--name"], "--name needs a value: --name=VALUE"),
         (&["--engine=zab"], "--engine=zab: write raft, multi-paxos or paxos"),
         (&["--listen-client-urls=https://a:1"], "an https:// URL needs --cert-file and --key-file"),
         (
             &["--listen-peer-urls=https://a:1"],
-            "needs --peer-cert-file, --peer-key-file, --peer-trusted-ca-file",
+            "needs --peer-cert-file and --peer-key-file, or --peer-auto-tls",
         ),
-        (&["--peer-cert-file=peer.crt"], "write https:// in --listen-peer-urls"),
         (&["--listen-client-urls=http://a"], "--listen-client-urls: \"a\" is no address"),
-        (&["--listen-peer-urls=http://a:1,http://b:1"], "--listen-peer-urls: give one URL"),
         (
             &["--initial-cluster=n1=http://a:1"],
             "does not list this member; add default=http://localhost:2380",
@@ -142,7 +159,7 @@ fn ignored_flag_or_unknown_variable_only_warns() {
 #[test]
 fn etcd_flags_without_effect_are_accepted() {
     for flag in [
-        "--self-signed-cert-validity=1",
+        "--unsafe-no-fsync",
         "--enable-log-rotation",
         "--log-rotation-config-json={}",
         "--client-cert-file=a",
@@ -171,7 +188,7 @@ fn local_members_share_initial_cluster() {
     assert_eq!(members.len(), 3);
     for member in &members {
         assert_eq!(member.origin.members, members[0].origin.members);
-        assert!(member.origin.members.contains(&(member.origin.id, member.peer_address.clone())));
+        assert!(member.origin.members.contains(&(member.origin.id, member.peer_ports[0].address.clone())));
     }
     assert_eq!(members[1].ports[0].address, "127.0.0.1:22379");
     assert_eq!(members[2].data, std::path::Path::new("d/n3"));
@@ -197,7 +214,100 @@ fn values_with_units_and_short_addresses_are_parsed() {
     assert_eq!(settings.origin.members.len(), 2);
 }
 
+#[test]
+fn value_without_full_effect_only_warns() {
+    for (arguments, expected) in [
+        (&["--cert-file=server.crt"][..], "write https:// in --listen-client-urls"),
+        (&["--peer-cert-file=peer.crt"], "write https:// in --listen-peer-urls"),
+        (&["--max-request-bytes=1gb"], "up to 33554432 bytes"),
+        (&["--auto-compaction-mode=revision", "--auto-compaction-retention=5m"], "compacts nothing"),
+        (&["--listen-client-urls=https://a:1", "--auto-tls", "--tls-min-version=1"], "is taken as TLS1.3"),
+        (
+            &["--listen-client-urls=https://a:1", "--auto-tls", "--cipher-suites=TLS_RSA_WITH_RC4_128_SHA"],
+            "no suite",
+        ),
+    ] {
+        let warnings = settings(arguments).unwrap().warnings;
+        assert!(
+            matches!(&warnings[..], [warning] if warning.contains(expected)),
+            "{arguments:?}: {warnings:?}"
+        );
+    }
+}
+
+#[test]
+fn listen_urls_of_same_address_become_one_port() {
+    let urls = "--listen-client-urls=http://a:1,https://a:1,unix:///run/A,unixs://b:1,UNIX:c/d";
+    let ports = settings(&[urls, "--auto-tls"]).unwrap().ports;
+    let ports: Vec<_> =
+        ports.iter().map(|port| (&*port.address, port.accepts_plaintext, port.accepts_tls)).collect();
+    assert_eq!(
+        ports,
+        [
+            ("a:1", true, true),
+            ("unix:///run/A", true, false),
+            ("unix://b:1", false, true),
+            ("unix://c/d", true, false)
+        ]
+    );
+}
+
+fn from_yaml(text: &str) -> Result<Flags, String> {
+    let mut flags = Flags::default();
+    flags.read_yaml(text, "f").map(|()| flags)
+}
+
+#[test]
+fn config_file_replaces_flags_and_variables() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "\u{feff}name: filed\r\n").unwrap();
+    let path = file.path().to_str().unwrap();
+    let flags =
+        read(&["--name=a", "--discovery=b"], &[("ETCD_CONFIG_FILE", path), ("ETCD_ZONE", "c")]).unwrap();
+    assert_eq!((flags.value("name"), flags.value("zone"), flags.warnings.len()), ("filed", "", 3));
+    let flags = read(&["restore", "snapshot", "--config-file", path, "--zone=c"], &[]).unwrap();
+    assert_eq!((flags.value("name"), flags.value("zone")), ("filed", "c"));
+}
+
+#[test]
+fn config_file_has_key_for_every_supported_flag() {
+    for entry in TABLE.iter().filter(|entry| matches!(entry.effect, Effect::Supported { .. })) {
+        let mut flags = from_yaml(&format!("{}: true", entry.name)).unwrap();
+        if let Some((_, place)) =
+            flags.warnings.first().and_then(|warning| warning.split_once("write it as "))
+        {
+            let (key, section) = place.split_once(" in the section ").unwrap();
+            flags = from_yaml(&format!("{section}:\n  {key}: true")).unwrap();
+        }
+        assert_eq!(flags.given(entry.name), Some("true"), "{}", entry.name);
+    }
+}
+
+#[test]
+fn config_file_values_of_any_type_are_read() {
+    let text = "Name: 7\ndata-dir:\ncert-file: a\nunknown: {a: b}\nclient-transport-security:\npeer-transport-security: {auto-tls: Yes, allowed-cn: [a b, c]}";
+    let flags = from_yaml(text).unwrap();
+    let values = ["name", "data-dir", "cert-file", "peer-auto-tls", "peer-cert-allowed-cn"]
+        .map(|flag| flags.value(flag));
+    assert_eq!((values, flags.warnings.len()), (["7", "", "", "true", "a b,c"], 2));
+    assert_eq!(from_yaml(r#"{"name": "json"}"#).unwrap().value("name"), "json");
+    for (text, expected) in [
+        ("name: [", "f is not valid YAML"),
+        ("ETCD_NAME=a", "f is not a mapping"),
+        ("name: {a: b}", "name in f has nested values"),
+        ("discovery-srv: a", "discovery-srv in f is not supported"),
+        ("socket-options: {reuse-port: 2}", "socket-options.reuse-port in f is \"2\""),
+    ] {
+        assert!(from_yaml(text).unwrap_err().contains(expected), "{text}");
+    }
+}
+
 proptest! {
+    #[test]
+    fn config_file_arbitrary_text_never_panics(text in r#"(name|socket-options|reuse-port|[:,&*!|>'"\[\]{}\n a1-]|: ){0,30}"#) {
+        let _ = from_yaml(&text);
+    }
+
     #[test]
     fn parser_arbitrary_arguments_never_panics(words in prop::collection::vec("(--?)?[a-z-]{0,12}=?[ -~]{0,20}", 0..5)) {
         let words: Vec<&str> = words.iter().map(String::as_str).collect();

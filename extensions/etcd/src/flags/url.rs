@@ -2,6 +2,9 @@
 
 use quorate::transport::Address;
 
+/// The start of the address of a Unix socket.
+const UNIX: &str = "unix://";
+
 /// Parses a list of URLs, and normalizes each.
 ///
 /// # Errors
@@ -20,11 +23,19 @@ pub(super) fn list(flag: &str, text: &str) -> Result<Vec<String>, String> {
 
 /// Normalizes a URL. All members must agree on the result, because they derive member IDs from it. Only a listener may be a port alone.
 fn normalize(url: &str, is_listener: bool) -> Result<String, String> {
+    // `unix:2379` is a host and a port.
+    if let Some((scheme, path)) = url.split_once(':').filter(|(_, rest)| rest.parse::<u16>().is_err())
+        && let scheme @ ("unix" | "unixs") = &*scheme.to_ascii_lowercase()
+    {
+        return match path.strip_prefix("//").unwrap_or(path) {
+            "" => Err(format!("{url}: write unix:///PATH")),
+            path => Ok(format!("{scheme}://{path}")),
+        };
+    }
     let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
     let scheme = match &*scheme.to_ascii_lowercase() {
         "http" | "tcp" => "http",
         "https" => "https",
-        "unix" | "unixs" => return Err(format!("{url}: give a host and a port instead of a file")),
         _ => return Err(format!("{url}: write http://HOST:PORT")),
     };
     let address = match rest.parse::<Address>() {
@@ -35,11 +46,29 @@ fn normalize(url: &str, is_listener: bool) -> Result<String, String> {
     Ok(format!("{scheme}://{}", address.to_ascii_lowercase()))
 }
 
-/// Returns the host and port of a normalized URL.
-pub(super) fn address(url: &str) -> &str {
-    url.split_once("://").map_or(url, |(_, address)| address)
+/// Returns the address in a normalized URL: `HOST:PORT`, or `unix://PATH`.
+pub(super) fn address(url: &str) -> String {
+    match url.split_once("://") {
+        Some(("unix" | "unixs", path)) => format!("{UNIX}{path}"),
+        Some((_, address)) => address.to_owned(),
+        None => url.to_owned(),
+    }
+}
+
+/// Returns the path in the address of a Unix socket, or `None` for any other address.
+pub fn socket_path(address: &str) -> Option<&str> {
+    address.strip_prefix(UNIX)
+}
+
+/// Returns the host that a certificate must name for an address or a normalized URL. A Unix socket is on `localhost`.
+pub fn host(url: &str) -> &str {
+    let (scheme, address) = url.split_once("://").unwrap_or(("", url));
+    match address.rsplit_once(':') {
+        Some((host, _)) if !scheme.starts_with("unix") => host.trim_matches(['[', ']']),
+        _ => "localhost",
+    }
 }
 
 pub(super) fn is_encrypted(url: &str) -> bool {
-    url.starts_with("https:")
+    url.starts_with("https:") || url.starts_with("unixs:")
 }

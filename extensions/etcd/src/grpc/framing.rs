@@ -10,8 +10,6 @@ use tonic::codec::BufferSettings;
 use tonic::{Status, Streaming};
 use tonic_prost::ProstDecoder;
 
-use crate::grpc::status::MESSAGE_BYTES_MAX;
-
 /// Size after which a chunk of a response body ends.
 pub(crate) const CHUNK_BYTES: usize = 64 << 10;
 /// Size of gRPC's message prefix: the compression flag and the length.
@@ -19,10 +17,13 @@ const PREFIX_BYTES: usize = 5;
 /// Initial size of the decode buffer. It fits most requests and grows for larger ones.
 const REQUEST_BYTES: usize = 256;
 
-/// Returns the stream of request messages of a call.
-pub(crate) fn requests<Q: Message + Default + 'static>(call: Request<Incoming>) -> Streaming<Q> {
+/// Returns the stream of request messages of a call. Each message may have `bytes_max` bytes.
+pub(crate) fn requests<Q: Message + Default + 'static>(
+    call: Request<Incoming>,
+    bytes_max: usize,
+) -> Streaming<Q> {
     let decoder = ProstDecoder::new(BufferSettings::new(REQUEST_BYTES, CHUNK_BYTES));
-    Streaming::new_request(decoder, call.into_body(), None, Some(MESSAGE_BYTES_MAX))
+    Streaming::new_request(decoder, call.into_body(), None, Some(bytes_max))
 }
 
 /// Returns the request message of a unary call.

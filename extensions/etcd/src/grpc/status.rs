@@ -16,11 +16,6 @@ pub(crate) const AUTH_FAILED: &str = "etcdserver: authentication failed, invalid
 pub(crate) const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 const TOO_LARGE: &str = "etcdserver: request is too large";
 
-/// Maximum size of a write request, in bytes.
-pub(crate) const REQUEST_BYTES_MAX: usize = 3 << 19;
-/// Maximum size of a decoded message: the largest request plus some overhead.
-pub(crate) const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_MAX + (512 << 10);
-
 /// Converts the rejection of a command.
 pub(crate) fn from_command_refusal(refusal: &state::Refusal) -> Status {
     match refusal {
@@ -109,12 +104,8 @@ pub(crate) fn stopped() -> Status {
     Status::unavailable("etcdserver: server stopped")
 }
 
-/// Rejects an oversized write before it reaches the log.
-pub(crate) fn check_size(request: &impl prost::Message) -> Result<(), Status> {
-    if request.encoded_len() > REQUEST_BYTES_MAX {
-        return Err(Status::invalid_argument(TOO_LARGE));
-    }
-    Ok(())
+pub(crate) fn too_large() -> Status {
+    Status::invalid_argument(TOO_LARGE)
 }
 
 /// Returns the status for a result that does not match its command, which is a bug in this server.

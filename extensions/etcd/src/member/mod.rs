@@ -57,6 +57,7 @@ struct Shared {
     watcher_bytes: Arc<Semaphore>,
     watch_scheduler: WatchScheduler,
     token_lifetime: Duration,
+    config: ServerConfig,
     cluster_id: u64,
     status: watch::Receiver<NodeStatus>,
     availability: watch::Receiver<Availability>,
@@ -82,6 +83,7 @@ impl Member {
             watcher_bytes: Arc::new(Semaphore::new(WATCHER_BYTES_MAX.min(Semaphore::MAX_PERMITS))),
             watch_scheduler,
             token_lifetime: config.token_lifetime,
+            config: config.clone(),
             cluster_id,
             status,
             availability,
@@ -102,6 +104,10 @@ impl Member {
 
     pub(crate) fn node(&self) -> &Node<State> {
         &self.shared.node
+    }
+
+    pub(crate) fn config(&self) -> &ServerConfig {
+        &self.shared.config
     }
 
     pub(crate) fn watches(&self) -> &Watches {

@@ -11,14 +11,19 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::codegen::StdError;
 
+use crate::server::authority::AuthorityFilter;
+
 /// Capacity of the write buffer. When it is full, the writer waits for the socket.
 const BUFFER_BYTES_MAX: usize = 64 << 10;
 
-/// A stream that buffers writes and ignores flushes. The HTTP connection owns one clone, and [`drive`](Self::drive) is called on another.
+/// A stream that buffers writes and ignores flushes, and reads through an [`AuthorityFilter`].
+///
+/// The HTTP connection owns one clone, and [`drive`](Self::drive) is called on another.
 pub(crate) struct BufferedStream<I>(Arc<Mutex<Buffer<I>>>);
 
 struct Buffer<I> {
     stream: I,
+    filter: AuthorityFilter,
     bytes: Vec<u8>,
     /// Length of the prefix of `bytes` that is already written to `stream`.
     sent: usize,
@@ -32,7 +37,12 @@ impl<I> Clone for BufferedStream<I> {
 
 impl<I> BufferedStream<I> {
     pub(crate) fn new(stream: I) -> Self {
-        Self(Arc::new(Mutex::new(Buffer { stream, bytes: Vec::new(), sent: 0 })))
+        Self(Arc::new(Mutex::new(Buffer {
+            stream,
+            filter: AuthorityFilter::default(),
+            bytes: Vec::new(),
+            sent: 0,
+        })))
     }
 
     /// Locks the buffer. Only the connection's task calls this, so the lock is uncontended.
@@ -75,7 +85,8 @@ impl<I: AsyncWrite + Unpin> Buffer<I> {
 
 impl<I: AsyncRead + Unpin> AsyncRead for BufferedStream<I> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.buffer().stream).poll_read(cx, into)
+        let Buffer { stream, filter, .. } = &mut *self.buffer();
+        filter.poll_read(Pin::new(stream), cx, into)
     }
 }
 

@@ -1,28 +1,32 @@
 //! [`Server`]: accepts client connections, and routes gRPC and plain HTTP requests on the same port.
 
+mod authority;
 mod buffered_stream;
 mod compaction;
+mod gate;
 mod http;
+mod protocols;
 mod timekeeping;
 mod tls;
 
 use std::convert::Infallible;
+use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::OptionError;
+use credentials::ByteStream;
 use http_body_util::Full;
 use hyper::body::Incoming;
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
+use hyper::header::{AUTHORIZATION, HeaderValue};
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use quorate::Node;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tonic::body::Body;
@@ -32,14 +36,16 @@ use tonic::{Code, Status};
 use crate::accounts::Caller;
 use crate::config::ServerConfig;
 use crate::grpc::metrics::code_of;
-use crate::grpc::status::{MESSAGE_BYTES_MAX, NEEDS_LEADER, no_leader};
+use crate::grpc::status::{NEEDS_LEADER, no_leader};
 use crate::member::Member;
 use crate::member::availability::{has_leader, stopped};
 use crate::server::buffered_stream::BufferedStream;
 pub use crate::server::compaction::Retention;
 use crate::server::compaction::compact;
+use crate::server::gate::Gate;
+pub use crate::server::protocols::{PortServices, Protocols};
 use crate::server::timekeeping::{advance_lease_time, advance_token_time};
-pub use crate::server::tls::Tls;
+pub use crate::server::tls::{PeerTls, PeerTlsConfig, Tls, TlsConfig};
 use crate::services::auth::hashed_password::{self, UserAdd, UserChangePassword};
 use crate::services::kv::{put, range};
 use crate::services::watch;
@@ -53,8 +59,12 @@ use crate::wire::maintenance_server::MaintenanceServer;
 use crate::wire::v3electionpb::election_server::ElectionServer;
 use crate::wire::v3lockpb::lock_server::LockServer;
 
-/// Backoff after a failed `accept`, for example because too many files are open.
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+/// Maximum number of calls on a connection that were cancelled before the member saw them. Calls time out in bursts while a member
+/// stalls, and a connection that exceeds this limit is closed.
+const CANCELLED_CALLS_MAX: usize = 65_536;
+/// The flow control window of a connection. The HTTP/2 library closes a connection with more than 1 unread small message for each 512
+/// bytes of this window, as when a client creates thousands of watchers at once.
+const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 /// Idle time before an HTTP/2 keep-alive ping, and also the timeout for its acknowledgement.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
 /// Timeout of the TLS handshake.
@@ -72,16 +82,7 @@ const TOKEN: &str = "token";
 #[derive(Clone)]
 pub struct Server {
     member: Member,
-    connections_max: usize,
-}
-
-/// The services that a port exposes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum PortServices {
-    /// The gRPC services and the HTTP endpoints.
-    Everything,
-    /// Only the HTTP endpoints: health, version and metrics.
-    Metrics,
+    gate: Gate,
 }
 
 impl Server {
@@ -114,7 +115,18 @@ impl Server {
         tokio::spawn(node.supervise("the timer of leases", advance_lease_time(member.clone())));
         tokio::spawn(node.supervise("the timer of tokens", advance_token_time(member.clone())));
         tokio::spawn(node.supervise("the promotion of new members", promote_periodically(member.clone())));
-        Self { member, connections_max: config.connections_max }
+        Self { member, gate: Gate::default() }
+    }
+
+    /// Holds back requests until [`announce`](Self::announce) succeeds, so that ports can open while the member replays its log.
+    /// Liveness probes, metrics and status requests are not held back.
+    ///
+    /// If the cluster is not available after 2 election timeouts, the member serves its own state, provided that it has the users and
+    /// permissions with which it last served. The server keeps their digest in `file`. Otherwise requests fail with "no leader".
+    pub fn hold_requests(&self, file: PathBuf) {
+        let wait = self.member.config().election_timeout.saturating_mul(2);
+        let task = self.gate.close(self.member.clone(), wait, file);
+        tokio::spawn(self.member.node().supervise("the admission of requests", task));
     }
 
     /// Publishes this member's name and URLs for `MemberList`. Succeeds only if the cluster is available.
@@ -122,7 +134,7 @@ impl Server {
     /// # Errors
     /// If no majority responded in time. The call can be retried.
     pub async fn announce(&self, announcement: Announcement) -> Result<(), Status> {
-        self.member.announce_self(announcement).await
+        self.member.announce_self(announcement).await.inspect(|()| self.gate.open())
     }
 
     /// Starts automatic compaction. All members should be given the same `retention`.
@@ -138,6 +150,17 @@ impl Server {
 
     /// Accepts clients like [`accept`](Self::accept), on a port that uses TLS or exposes only some services.
     pub async fn accept_for(&self, listener: TcpListener, services: PortServices, tls: Option<Tls>) {
+        self.accept_from(listener.into(), services.into(), tls).await;
+    }
+
+    /// Accepts clients like [`accept_for`](Self::accept_for), from any source of connections, such as a Unix socket.
+    pub async fn accept_from(
+        &self,
+        mut incoming: quorate::transport::Incoming,
+        protocols: Protocols,
+        tls: Option<Tls>,
+    ) {
+        let connections_max = self.member.config().connections_max;
         let mut stopped = pin!(stopped(self.member.availability()));
         let mut clients = JoinSet::new();
         let _certificates = tls
@@ -148,12 +171,9 @@ impl Server {
         loop {
             tokio::select! {
                 () = &mut stopped => break,
-                accepted = listener.accept(), if clients.len() < self.connections_max => match accepted {
-                    Ok((stream, _)) => { clients.spawn(handle_connection(stream, self.member.clone(), services, tls.clone())); }
-                    Err(error) => {
-                        tracing::warn!("a client could not be accepted: {error}");
-                        sleep(ACCEPT_BACKOFF).await;
-                    }
+                accepted = incoming.accept(), if clients.len() < connections_max => match accepted {
+                    Ok(stream) => { clients.spawn(handle_connection(stream, self.clone(), protocols, tls.clone())); }
+                    Err(error) => tracing::warn!("a client could not be accepted: {error}"),
                 },
                 Some(_) = clients.join_next() => {}
                 _ = reloads.tick(), if tls.is_some() => tls.iter().for_each(Tls::reload),
@@ -172,29 +192,28 @@ async fn promote_periodically(member: Member) {
 }
 
 /// Performs the TLS handshake if the port uses TLS, and serves the connection.
-async fn handle_connection(stream: TcpStream, member: Member, services: PortServices, tls: Option<Tls>) {
-    // Responses are small, and clients wait for each.
-    let _ = stream.set_nodelay(true);
-    let Some(tls) = tls else { return serve(stream, member, services, None).await };
-    if let Ok(Some(stream)) = timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
-        let user = tls.user(stream.get_ref().1).map(Arc::from);
-        serve(stream, member, services, user).await;
+async fn handle_connection(stream: ByteStream, server: Server, protocols: Protocols, tls: Option<Tls>) {
+    let Some(tls) = tls else { return serve(stream, server, protocols, None).await };
+    if let Ok(Some((stream, user))) = timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
+        serve(stream, server, protocols, user.map(Arc::from)).await;
     }
 }
 
 /// Serves a connection until the client disconnects or the node stops. `user` is the user named in the client certificate.
-async fn serve<I>(stream: I, member: Member, services: PortServices, user: Option<Arc<str>>)
-where
-    I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
+async fn serve(stream: ByteStream, server: Server, protocols: Protocols, user: Option<Arc<str>>) {
     let mut builder = Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new());
     let mut http2 = builder.http2();
     http2.timer(TokioTimer::new()).keep_alive_interval(KEEP_ALIVE).keep_alive_timeout(KEEP_ALIVE);
     // A client may have a stream for each of its watchers.
     http2.max_concurrent_streams(None);
-    let stopped = stopped(member.availability());
-    let service = service_fn(move |request| route(member.clone(), services, user.clone(), request));
+    http2
+        .max_pending_accept_reset_streams(CANCELLED_CALLS_MAX)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+    // This limit counts over the life of a connection, and late messages of cancelled calls count too.
+    http2.max_local_error_reset_streams(None);
+    let stopped = stopped(server.member.availability());
+    let service = service_fn(move |request| admit(server.clone(), protocols, user.clone(), request));
     let buffered = BufferedStream::new(stream);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(buffered.clone()), service));
     let ended = tokio::select! {
@@ -209,6 +228,28 @@ where
     }
 }
 
+/// Routes a request if the port serves its protocol, once the member has a state to serve.
+async fn admit(
+    Server { member, gate }: Server,
+    protocols: Protocols,
+    user: Option<Arc<str>>,
+    request: Request<Incoming>,
+) -> Result<Response<Body>, Infallible> {
+    if let Some(refusal) = protocols.refusal(&request) {
+        return Ok(refusal);
+    }
+    let is_held =
+        gate.is_closed() && protocols != Protocols::Metrics && !protocols::is_about_process(&request);
+    // Boxed, so that the future of every other request stays small.
+    if is_held
+        && !Box::pin(gate.pass(&member)).await
+        && let Some(response) = protocols::unavailable(&request)
+    {
+        return Ok(response);
+    }
+    route(member, protocols.services(), user, request).await
+}
+
 /// Identifies the caller, passes the request to its gRPC service or HTTP endpoint, and counts gRPC calls.
 async fn route(
     member: Member,
@@ -216,8 +257,7 @@ async fn route(
     user: Option<Arc<str>>,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Infallible> {
-    let kind = request.headers().get(CONTENT_TYPE);
-    let is_grpc = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
+    let is_grpc = protocols::is_grpc(&request);
     if services == PortServices::Metrics || !is_grpc {
         let (head, _) = request.into_parts();
         let response = http::handle(&member, head.method, head.uri).await;
@@ -237,7 +277,10 @@ async fn route(
     let (service, method) = uri.path().trim_start_matches('/').split_once('/').unwrap_or_default();
     macro_rules! dispatch {
         ($server:ident) => {
-            $server::new(as_caller).max_decoding_message_size(MESSAGE_BYTES_MAX).call(request).await?
+            $server::new(as_caller)
+                .max_decoding_message_size(member.config().message_bytes_max())
+                .call(request)
+                .await?
         };
     }
     let response = match service {

@@ -1,48 +1,47 @@
 //! [`Tls`]: TLS for the client ports.
 
-use std::path::PathBuf;
+mod config;
+mod peer;
+mod verifier;
+
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use consensus_api::health::Findings;
-use credentials::tls::{
-    Certificate, CertificateAudit, CertificateUsage, Source, authorities, callers, common_name,
-};
-use credentials::{LogThrottle, RefusalLog};
+use credentials::tls::{Certificate, CertificateAudit, CertificateUsage, Source, common_name, read};
+use credentials::{ByteStream, LogThrottle, RefusalLog};
 use quorate::transport::TransportError;
-use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::server::WebPkiClientVerifier;
-use tokio_rustls::rustls::{ServerConfig, ServerConnection};
-use tokio_rustls::server::TlsStream;
+use tokio_rustls::rustls::ServerConfig;
+use tokio_rustls::rustls::server::ParsedCertificate;
 
+pub use config::TlsConfig;
+pub use peer::{PeerTls, PeerTlsConfig};
+use verifier::Verifier;
+
+/// The first byte of a TLS connection.
+const HANDSHAKE: u8 = 0x16;
 /// The ALPN protocols. gRPC needs `h2`.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 /// Maximum number of different reload errors that are logged in an hour.
 const RELOAD_ERRORS_MAX: usize = 16;
 
-/// TLS 1.3 for a client port. The files are read again for each connection, so that renewed certificates take effect immediately.
+/// TLS for a client port. The files are read again for each connection, so that renewed certificates take effect immediately.
 /// A certificate that has expired or is not valid yet does not replace the certificate in use.
 #[derive(Clone, Debug)]
 pub struct Tls {
     shared: Arc<Shared>,
     names_users: bool,
+    is_optional: bool,
 }
 
 #[derive(Debug)]
 struct Shared {
-    files: Files,
+    config: TlsConfig,
     /// The result of the last successful read of the files.
     loaded: Mutex<Loaded>,
     reload_errors: Mutex<LogThrottle<String>>,
     refusals: RefusalLog,
-}
-
-#[derive(Debug)]
-struct Files {
-    certificate: Source,
-    key: Source,
-    /// The authority that signs client certificates. If `None`, clients need no certificate.
-    authority: Option<Source>,
 }
 
 #[derive(Debug)]
@@ -63,17 +62,23 @@ impl Tls {
         key: impl Into<PathBuf>,
         authority: Option<PathBuf>,
     ) -> Result<Self, TransportError> {
-        let (certificate, key) = (Source::File(certificate.into()), Source::File(key.into()));
-        let files = Files { certificate, key, authority: authority.map(Source::File) };
-        let loaded = files.load(false)?;
+        Self::new(TlsConfig { authority, ..TlsConfig::new(certificate, key) })
+    }
+
+    /// Reads the files of `config`.
+    ///
+    /// # Errors
+    /// If a file cannot be read or has invalid content, or if `config` allows no version of TLS.
+    pub fn new(config: TlsConfig) -> Result<Self, TransportError> {
+        let loaded = Loaded::read(&config, false)?;
         loaded.audit.warn();
         let shared = Shared {
-            files,
+            config,
             loaded: Mutex::new(loaded),
             reload_errors: Mutex::new(LogThrottle::new(RELOAD_ERRORS_MAX)),
             refusals: RefusalLog::new("the client port"),
         };
-        Ok(Self { shared: Arc::new(shared), names_users: false })
+        Ok(Self { shared: Arc::new(shared), names_users: false, is_optional: false })
     }
 
     /// Authenticates a client without a token as the user in its certificate's common name.
@@ -82,25 +87,34 @@ impl Tls {
         Self { names_users: true, ..self }
     }
 
-    /// Returns the user named in the client certificate, if [`name_users`](Self::name_users) is on.
-    pub(crate) fn user(&self, connection: &ServerConnection) -> Option<String> {
-        common_name(connection.peer_certificates().filter(|_| self.names_users)?.first()?)
+    /// Also admits clients without TLS, and so without a certificate.
+    #[must_use]
+    pub fn optional(self) -> Self {
+        Self { is_optional: true, ..self }
     }
 
-    /// Reloads the files, and runs the TLS handshake. Logs a failed handshake and returns `None`.
-    pub(crate) async fn accept(&self, stream: TcpStream) -> Option<TlsStream<TcpStream>> {
+    /// Reloads the files, and runs the TLS handshake. Returns the connection and, if [`name_users`](Self::name_users) is on, the user in
+    /// the client certificate. Logs a failed handshake and returns `None`.
+    pub(crate) async fn accept(&self, mut stream: ByteStream) -> Option<(ByteStream, Option<String>)> {
+        if self.is_optional && stream.peek().await.ok()?? != HANDSHAKE {
+            return Some((stream, None));
+        }
         self.reload();
-        let (from, config) = (stream.peer_addr().ok(), Arc::clone(&lock(&self.shared.loaded).config));
+        let (from, config) = (stream.remote_addr(), Arc::clone(&lock(&self.shared.loaded).config));
         let accepted = TlsAcceptor::from(config).accept(stream).await;
-        accepted.inspect_err(|error| self.shared.refusals.record_tls(from, error)).ok()
+        let stream =
+            accepted.inspect_err(|error| verifier::record(&self.shared.refusals, from, error)).ok()?;
+        let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        let user = certificate.filter(|_| self.names_users).and_then(common_name);
+        Some((ByteStream::new(stream), user))
     }
 
     /// Reads the files again. Files that are being replaced may not match briefly. The previous configuration then stays in use.
     pub(crate) fn reload(&self) {
-        let Shared { files, loaded, reload_errors, .. } = &*self.shared;
+        let Shared { config, loaded, reload_errors, .. } = &*self.shared;
         // If the authority has signed the certificate in use, then clients probably trust only that authority.
         let requires_issuer = lock(loaded).is_signed_by_authority;
-        match files.load(requires_issuer).and_then(|next| next.audit.check().map(|()| next)) {
+        match Loaded::read(config, requires_issuer).and_then(|next| next.audit.check().map(|()| next)) {
             Ok(next) => *lock(loaded) = next,
             Err(error) if lock(reload_errors).may_log(error.to_string()).is_some() => tracing::warn!(
                 "the certificates for clients were not reloaded, so the previous certificates are used: {error}"
@@ -115,31 +129,52 @@ impl Tls {
     }
 }
 
-impl Files {
+impl Loaded {
     /// Reads the files. With `requires_issuer`, the audit fails unless the clients' authority has signed the member's certificate.
-    fn load(&self, requires_issuer: bool) -> Result<Loaded, TransportError> {
-        let certificate = Certificate::parse(&self.certificate.read()?, &self.key.read()?, "the member's")?;
+    fn read(config: &TlsConfig, requires_issuer: bool) -> Result<Self, TransportError> {
         let mut audit = CertificateAudit::default();
-        audit.add_certificate(&certificate, &self.certificate);
-        let (mut verifier, mut is_signed_by_authority) = (WebPkiClientVerifier::no_client_auth(), false);
-        if let Some(authority) = &self.authority {
-            let content = authority.read()?;
-            verifier = callers(
-                authorities(&content, "give the authority that signs the clients' certificates")?,
-                false,
-            )?;
-            audit.add_authorities(&content, authority);
+        let certificate = read_certificate(&config.certificate, &config.key, &mut audit)?;
+        let content = config.authority.as_deref().map(read).transpose()?;
+        let verifier = Verifier::new(config, content.as_deref())?;
+        let mut is_signed_by_authority = false;
+        if let Some((file, content)) = config.authority.as_deref().zip(content.as_deref()) {
+            let authority = Source::from(file);
+            audit.add_authorities(content, &authority);
             let mut with_issuer = audit.clone();
-            with_issuer.require_issuer(&certificate, CertificateUsage::Server, &content, authority);
+            if !verifier.is_authority(&certificate.leaf()) {
+                with_issuer.require_issuer(&certificate, CertificateUsage::Server, content, &authority);
+            }
             is_signed_by_authority = with_issuer.check().is_ok();
             if requires_issuer {
                 audit = with_issuer;
             }
         }
-        let mut config = certificate.server(verifier, PROTOCOLS[0])?;
-        Arc::make_mut(&mut config).alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
-        Ok(Loaded { config, audit, is_signed_by_authority })
+        // The library's configuration differs only in the versions and the protocols.
+        let tls13 = certificate.server(verifier.clone(), PROTOCOLS[0])?;
+        let mut server = ServerConfig::builder_with_provider(config.provider())
+            .with_protocol_versions(&config.versions())
+            .map_err(|error| TransportError(format!("no version of TLS is usable: {error}; allow TLS 1.3")))?
+            .with_client_cert_verifier(verifier)
+            .with_cert_resolver(Arc::clone(&tls13.cert_resolver));
+        server.session_storage = Arc::clone(&tls13.session_storage);
+        server.send_tls13_tickets = tls13.send_tls13_tickets;
+        server.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
+        Ok(Self { config: Arc::new(server), audit, is_signed_by_authority })
     }
+}
+
+/// Reads a certificate of this member and its private key, and adds the certificate to `audit`.
+fn read_certificate(
+    file: &Path,
+    key: &Path,
+    audit: &mut CertificateAudit,
+) -> Result<Certificate, TransportError> {
+    let certificate = Certificate::parse(&read(file)?, &read(key)?, "the member's")?;
+    if ParsedCertificate::try_from(&certificate.leaf()).is_err_and(|error| verifier::is_version_1(&error)) {
+        return Err(TransportError(format!("{} {}", file.display(), verifier::VERSION_1)));
+    }
+    audit.add_certificate(&certificate, &Source::from(file));
+    Ok(certificate)
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -29,6 +29,8 @@ const ACCOUNTS: u32 = 1;
 const ALARMS: u32 = 2;
 /// The state machine version that added the replacement of the token signing key.
 const KEY_REPLACEMENT: u32 = 3;
+/// The state machine version that added transactions of more than 128 operations, and commands of more than 8 MiB.
+const RAISED_LIMITS: u32 = 3;
 
 /// The replicated [`StateMachine`]: a store with etcd's semantics, the users and roles, the alarms, and each member's name and URLs.
 #[derive(Clone, Default, Debug)]
@@ -145,6 +147,11 @@ impl State {
         self.version >= KEY_REPLACEMENT
     }
 
+    /// Returns true if all members can replicate and apply requests above etcd's default limits.
+    pub(crate) const fn has_raised_limits(&self) -> bool {
+        self.version >= RAISED_LIMITS
+    }
+
     fn apply_to_store(
         &mut self,
         at: ApplyContext,
@@ -155,6 +162,10 @@ impl State {
             // A rejected command still advances time, so that leases expire.
             let _ = self.store.apply(at, coordination::Command::Tick);
             return Err(Refusal::Account(refusal));
+        }
+        if self.has_raised_limits() {
+            // The proposing member has checked its own limit, which other members may not share.
+            return self.store.apply_with_limit(at, command, usize::MAX).map_err(Refusal::Store);
         }
         self.store.apply(at, command).map_err(Refusal::Store)
     }
@@ -231,6 +242,12 @@ impl StateMachine for State {
     fn version_needed(command: &Command) -> u32 {
         match command {
             Command::Account(_, AccountChange::ReplaceKey { .. }) => KEY_REPLACEMENT,
+            Command::Store(coordination::Command::Transaction(transaction))
+            | Command::As(_, coordination::Command::Transaction(transaction))
+                if transaction.exceeds_default_limit() =>
+            {
+                RAISED_LIMITS
+            }
             Command::As(..) | Command::Account(..) => ACCOUNTS,
             Command::Raise(_)
             | Command::Disarm(_)

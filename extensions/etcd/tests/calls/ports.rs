@@ -3,12 +3,16 @@
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::first_member;
+use credentials::pem;
 use credentials::tls::{Certificate, authorities, caller};
 use quorate::{Node, NodeConfig};
-use quorate_etcd::{AccountChange, Caller, Command, Hidden, PortServices, Server, ServerConfig, State, Tls};
+use quorate_etcd::{
+    AccountChange, Caller, Command, Hidden, PortServices, Server, ServerConfig, State, Tls, TlsConfig,
+};
 use rcgen::DnType;
 use tempfile::TempDir;
 use tests::authority::Authority;
@@ -17,6 +21,9 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::crypto::aws_lc_rs::default_provider;
+use tokio_rustls::rustls::version::{TLS12, TLS13};
+use tokio_rustls::rustls::{ClientConfig, SupportedProtocolVersion};
 
 /// Starts a single-member cluster, and returns its client address.
 async fn serve(services: PortServices, tls: Option<Tls>) -> (Node<State>, SocketAddr) {
@@ -204,5 +211,73 @@ async fn unusable_certificate_does_not_replace_certificate_in_use() {
         timeout(Duration::from_secs(60), reported)
             .await
             .expect("the certificate and its authority are reported");
+    }
+}
+
+/// Returns true if a port admits a client with `version` and `identity`. `adjust` changes the files and the policy of the port.
+async fn admits(
+    authority: &Authority,
+    adjust: impl FnOnce(&mut TlsConfig),
+    version: &'static SupportedProtocolVersion,
+    [certificate, key]: &[Vec<u8>; 2],
+) -> bool {
+    let (_, directory) = mutual_tls(authority);
+    let mut config = TlsConfig::new(directory.path().join("own.pem"), directory.path().join("key.pem"));
+    config.authority = Some(directory.path().join("ca.pem"));
+    adjust(&mut config);
+    let (_node, address) = serve(PortServices::Everything, Some(Tls::new(config).unwrap())).await;
+    let client = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+        .with_protocol_versions(&[version])
+        .unwrap()
+        .with_root_certificates(authorities(&authority.pem(), "").unwrap())
+        .with_client_auth_cert(
+            pem::certificates(certificate, "").unwrap(),
+            pem::private_key(key, "").unwrap(),
+        );
+    let (connector, stream) =
+        (TlsConnector::from(Arc::new(client.unwrap())), TcpStream::connect(address).await.unwrap());
+    let response = async {
+        http_request(connector.connect("localhost".try_into().unwrap(), stream).await?, "GET /livez").await
+    };
+    response.await.is_ok_and(|response| response.ends_with("ok\n"))
+}
+
+#[tokio::test]
+async fn tls_policy_decides_which_clients_are_admitted() {
+    type Adjust = fn(&mut TlsConfig);
+    let authority = Authority::default();
+    let cases: [(Adjust, _); 9] = [
+        (|_| (), [true, true]),
+        (|config| config.allows_tls12 = false, [false, true]),
+        (|config| config.allows_tls13 = false, [true, false]),
+        (|config| config.cipher_suites = vec!["TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305".into()], [true, true]),
+        (|config| config.cipher_suites = vec!["TLS_RSA_WITH_RC4_128_SHA".into()], [false, true]),
+        (|config| config.allowed_common_names = vec!["other".into(), "client".into()], [true, true]),
+        (|config| config.allowed_common_names = vec!["other".into()], [false, false]),
+        (|config| config.allowed_hosts = vec!["localhost".into()], [true, true]),
+        (|config| config.allowed_hosts = vec!["other".into()], [false, false]),
+    ];
+    for (case, (adjust, expected)) in cases.into_iter().enumerate() {
+        for (version, expected) in [&TLS12, &TLS13].into_iter().zip(expected) {
+            let is_admitted = admits(&authority, adjust, version, &signed(&authority, "client")).await;
+            assert_eq!(is_admitted, expected, "case {case} with {version:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn self_signed_authority_is_admitted_while_trusted_and_valid() {
+    let self_signed = |year| {
+        let (mut params, key) = (rcgen::CertificateParams::default(), rcgen::KeyPair::generate().unwrap());
+        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        params.not_after = rcgen::date_time_ymd(year, 1, 1);
+        [params.self_signed(&key).unwrap().pem().into_bytes(), key.serialize_pem().into_bytes()]
+    };
+    let (valid, expired, unknown) = (self_signed(3000), self_signed(2020), self_signed(3000));
+    let trusted = [&*valid[0], &expired[0]].concat();
+    let trust =
+        |config: &mut TlsConfig| std::fs::write(config.authority.as_ref().unwrap(), &trusted).unwrap();
+    for (identity, expected) in [(&valid, true), (&expired, false), (&unknown, false)] {
+        assert_eq!(admits(&Authority::default(), trust, &TLS13, identity).await, expected);
     }
 }

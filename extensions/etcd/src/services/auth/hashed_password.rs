@@ -16,7 +16,6 @@ use tonic::{Request, Response, Status};
 use tonic_prost::ProstCodec;
 
 use crate::accounts::Hidden;
-use crate::grpc::status::MESSAGE_BYTES_MAX;
 use crate::member::Member;
 use crate::wire::auth_server::Auth;
 use crate::wire::{
@@ -102,5 +101,6 @@ where
     M: Message + Default + 'static,
     Member: UnaryService<M, Response: Message + 'static>,
 {
-    Grpc::new(ProstCodec::default()).max_decoding_message_size(MESSAGE_BYTES_MAX).unary(member, call).await
+    let bytes_max = member.config().message_bytes_max();
+    Grpc::new(ProstCodec::default()).max_decoding_message_size(bytes_max).unary(member, call).await
 }

@@ -1,5 +1,6 @@
 //! etcd's KV service: reads, writes, transactions and compaction.
 
+mod limits;
 pub(crate) mod put;
 pub(crate) mod range;
 mod range_stream;
@@ -15,7 +16,7 @@ use futures::Stream;
 use quorate::ReadLevel;
 use tonic::{Request, Response, Status, async_trait};
 
-use crate::grpc::status::{check_size, from_account_refusal, from_store_refusal, unexpected_result};
+use crate::grpc::status::{from_account_refusal, from_store_refusal, unexpected_result};
 use crate::member::{LOCAL, Member};
 use crate::services::kv::range_stream::RangeStream;
 use crate::wire::kv_server::Kv;
@@ -52,7 +53,7 @@ impl Kv for Member {
         request: Request<DeleteRangeRequest>,
     ) -> Result<Response<DeleteRangeResponse>, Status> {
         let request = request.into_inner();
-        check_size(&request)?;
+        self.check_size(&request).await?;
         let done = self.transact(Transaction::new().then(request::delete(request)?)).await?;
         let header = self.header(done.revision);
         Ok(Response::new(response::delete(done.answers.into_iter().next(), header)))
@@ -60,10 +61,10 @@ impl Kv for Member {
 
     async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
         let request = request.into_inner();
-        check_size(&request)?;
+        self.check_size(&request).await?;
         let read_level = request::read_level(&request);
         let transaction = request::transaction(request)?;
-        transaction.check().map_err(|refusal| from_store_refusal(&refusal))?;
+        self.check_transaction(&transaction)?;
         let done = match read_level {
             Some(level) => self.read_transaction(level, transaction).await?,
             None => self.transact(transaction).await?,
@@ -97,7 +98,7 @@ impl Member {
         let (accounts, store) =
             self.read(level, |state| (state.accounts.clone(), state.store.clone())).await?;
         accounts.check_transaction(self.caller(), &transaction, &store).map_err(from_account_refusal)?;
-        let result = self.scan_pool().run(move || store.preview(&transaction)).await?;
+        let result = self.scan_pool().run(move || store.preview_with_limit(&transaction, usize::MAX)).await?;
         result.map_err(|refusal| from_store_refusal(&refusal))
     }
 

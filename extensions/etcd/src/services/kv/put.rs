@@ -10,14 +10,13 @@ use tonic::Status;
 use tonic::body::Body;
 
 use crate::grpc::framing;
-use crate::grpc::status::check_size;
 use crate::member::Member;
 use crate::services::kv::{request, response};
 use crate::wire::{PutRequest, PutResponse};
 
 /// Handles a `Put` call.
 pub(crate) async fn handle(member: &Member, call: Request<Incoming>) -> Result<Response<Body>, Status> {
-    let mut messages = framing::requests(call);
+    let mut messages = framing::requests(call, member.config().message_bytes_max());
     let request = framing::first_message(&mut messages).await?;
     // Dropping the request stream before its end would reset the HTTP/2 stream.
     let (done, _) = join(put(member, request), messages.trailers()).await;
@@ -28,7 +27,7 @@ pub(crate) async fn handle(member: &Member, call: Request<Incoming>) -> Result<R
 }
 
 async fn put(member: &Member, request: PutRequest) -> Result<PutResponse, Status> {
-    check_size(&request)?;
+    member.check_size(&request).await?;
     let done = member.transact(Transaction::new().then(request::put(request)?)).await?;
     Ok(response::put(done.answers.into_iter().next(), member.header(done.revision)))
 }

@@ -30,7 +30,7 @@ const KVS: u32 = 2;
 
 /// Handles a `Range` call.
 pub(crate) async fn handle(member: &Member, call: Request<Incoming>) -> Result<Response<Body>, Status> {
-    let mut messages = framing::requests(call);
+    let mut messages = framing::requests(call, member.config().message_bytes_max());
     let request = framing::first_message(&mut messages).await?;
     // Dropping the request stream before its end would reset the HTTP/2 stream.
     messages.trailers().await?;

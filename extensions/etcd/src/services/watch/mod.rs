@@ -17,6 +17,7 @@ use crate::services::watch::stream::WatchStream;
 
 /// Handles a `Watch` call. If `needs_leader` is true, the stream ends when the member becomes leaderless.
 pub(crate) fn handle(member: Member, call: Request<Incoming>, needs_leader: bool) -> Response<Body> {
-    let stream = WatchStream::new(member, framing::requests(call), needs_leader);
+    let requests = framing::requests(call, member.config().message_bytes_max());
+    let stream = WatchStream::new(member, requests, needs_leader);
     framing::response(Body::new(WatchBody::new(stream)))
 }

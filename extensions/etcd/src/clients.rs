@@ -1,0 +1,53 @@
+//! [`ClientPorts`]: the ports for clients and for metrics.
+
+use quorate::Node;
+use quorate::transport::Incoming;
+use quorate_etcd::{Protocols, Server, State, Tls};
+use tokio::task::JoinSet;
+
+use crate::flags::{ClientTlsSettings, Settings};
+use crate::listen::listen;
+use crate::self_signed;
+
+/// The file in the data directory with the digest of the accounts with which the member last served.
+const ACCOUNTS_DIGEST: &str = "accounts.sha256";
+
+/// Ports that listen, and do not accept connections yet.
+pub struct ClientPorts(Vec<(Incoming, Protocols, Option<Tls>)>);
+
+impl ClientPorts {
+    /// Loads the certificates, and opens the ports.
+    ///
+    /// # Errors
+    /// A message that names the port or the file.
+    pub async fn open(settings: &Settings) -> Result<Self, String> {
+        let tls = settings.tls.as_ref().map(load_tls).transpose()?;
+        let mut ports = Vec::new();
+        for port in &settings.ports {
+            let tls = tls.clone().filter(|_| port.accepts_tls);
+            let tls = if port.accepts_plaintext { tls.map(Tls::optional) } else { tls };
+            ports.push((listen(&port.address, settings.reuses_ports).await?.incoming, port.protocols, tls));
+        }
+        Ok(Self(ports))
+    }
+
+    /// Spawns a task for each port. Probes get responses at once, and other requests as soon as the member has a state to serve.
+    pub fn serve(self, server: &Server, node: &Node<State>, settings: &Settings) -> JoinSet<()> {
+        server.hold_requests(settings.data.join(ACCOUNTS_DIGEST));
+        let tasks = self.0.into_iter().map(|(incoming, protocols, tls)| {
+            let server = server.clone();
+            node.supervise("its client listener", async move {
+                server.accept_from(incoming, protocols, tls).await
+            })
+        });
+        tasks.collect()
+    }
+}
+
+fn load_tls(settings: &ClientTlsSettings) -> Result<Tls, String> {
+    if let Some(content) = &settings.self_signed {
+        self_signed::ensure(&settings.config, content)?;
+    }
+    let tls = Tls::new(settings.config.clone()).map_err(|error| error.to_string())?;
+    Ok(if settings.names_users { tls.name_users() } else { tls })
+}

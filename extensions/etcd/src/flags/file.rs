@@ -1,0 +1,126 @@
+//! Reads etcd's configuration file. Its keys are the names in [`TABLE`](super::table::TABLE), so a new flag needs no code here.
+
+use yaml_rust2::{Yaml, YamlLoader};
+
+use super::table::{self, Entry};
+use super::{Flags, is_off, is_on};
+
+/// The keys of the section `client-transport-security`, and their flags.
+const CLIENT_SECURITY: &[(&str, &str)] = &[
+    ("cert-file", "cert-file"),
+    ("key-file", "key-file"),
+    ("client-cert-file", "client-cert-file"),
+    ("client-key-file", "client-key-file"),
+    ("client-cert-auth", "client-cert-auth"),
+    ("trusted-ca-file", "trusted-ca-file"),
+    ("auto-tls", "auto-tls"),
+    ("allowed-cn", "client-cert-allowed-cn"),
+    ("allowed-hostname", "client-cert-allowed-hostname"),
+];
+/// The keys of the section `peer-transport-security`, and their flags.
+const PEER_SECURITY: &[(&str, &str)] = &[
+    ("cert-file", "peer-cert-file"),
+    ("key-file", "peer-key-file"),
+    ("client-cert-file", "peer-client-cert-file"),
+    ("client-key-file", "peer-client-key-file"),
+    ("client-cert-auth", "peer-client-cert-auth"),
+    ("trusted-ca-file", "peer-trusted-ca-file"),
+    ("auto-tls", "peer-auto-tls"),
+    ("allowed-cn", "peer-cert-allowed-cn"),
+    ("allowed-hostname", "peer-cert-allowed-hostname"),
+    ("skip-client-san-verification", "peer-skip-client-san-verification"),
+];
+/// The sections of the file. As in etcd, their flags have no key at the top level.
+const SECTIONS: [(&str, &[(&str, &str)]); 4] = [
+    ("client-transport-security", CLIENT_SECURITY),
+    ("peer-transport-security", PEER_SECURITY),
+    ("socket-options", &[("reuse-address", "socket-reuse-address"), ("reuse-port", "socket-reuse-port")]),
+    ("discovery-config", &[("endpoints", "discovery-endpoints"), ("token", "discovery-token")]),
+];
+
+impl Flags {
+    /// Sets the flags that the file at `path` has.
+    pub(super) fn read_file(&mut self, path: &str) -> Result<(), String> {
+        let bytes = std::fs::read(path).map_err(|error| format!("--config-file={path}: {error}"))?;
+        let text = credentials::saved::text(&bytes)
+            .ok_or_else(|| format!("--config-file={path}: the file is not text; save it as UTF-8"))?;
+        self.read_yaml(&text, path)
+    }
+
+    /// Sets the flags in `text`, which is YAML or JSON. Messages name the file `path`.
+    pub(super) fn read_yaml(&mut self, text: &str, path: &str) -> Result<(), String> {
+        let documents =
+            YamlLoader::load_from_str(text).map_err(|error| format!("{path} is not valid YAML: {error}"))?;
+        for (key, value) in pairs(documents.first().unwrap_or(&Yaml::Null), path)? {
+            let place = format!("{key} in {path}");
+            if let Some((_, keys)) = SECTIONS.iter().find(|(section, _)| *section == key) {
+                for (inner, value) in pairs(value, &place)? {
+                    let flag = keys.iter().find(|(known, _)| *known == inner);
+                    let entry = flag.and_then(|(_, flag)| table::find(flag));
+                    self.set_key(entry, value, &format!("{key}.{inner} in {path}"))?;
+                }
+            } else if let Some((section, inner)) = section_of(&key) {
+                self.warnings.push(format!(
+                    "{place} is ignored, as in etcd; write it as {inner} in the section {section}"
+                ));
+            } else {
+                self.set_key(table::find(&key), value, &place)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn set_key(&mut self, entry: Option<&'static Entry>, value: &Yaml, place: &str) -> Result<(), String> {
+        let Some(entry) = entry else {
+            self.warnings.push(format!("{place} names no flag, and is ignored"));
+            return Ok(());
+        };
+        let text = match value {
+            Yaml::Array(items) => {
+                items.iter().map(scalar).collect::<Option<Vec<_>>>().map(|items| items.join(","))
+            }
+            value => scalar(value),
+        };
+        let text =
+            text.ok_or_else(|| format!("{place} has nested values; write a value or a list of values"))?;
+        // etcd reads YAML 1.1, which has more words for booleans.
+        let text = match text.trim() {
+            text if !entry.is_switch || is_on(text) || is_off(text) => text,
+            text => match &*text.to_ascii_lowercase() {
+                "y" | "yes" | "on" => "true",
+                "n" | "no" | "off" => "false",
+                _ => text,
+            },
+        };
+        self.set(entry, text, place)
+    }
+}
+
+/// Returns the section that has `flag`, and the flag's key there.
+fn section_of(flag: &str) -> Option<(&'static str, &'static str)> {
+    SECTIONS.iter().find_map(|(section, keys)| {
+        keys.iter().find(|(_, known)| *known == flag).map(|(key, _)| (*section, *key))
+    })
+}
+
+/// Returns the pairs of a mapping. As in etcd, the case of keys does not matter.
+fn pairs<'a>(mapping: &'a Yaml, place: &str) -> Result<Vec<(String, &'a Yaml)>, String> {
+    let pairs = match mapping {
+        Yaml::Null => Some(Vec::new()),
+        Yaml::Hash(pairs) => {
+            pairs.iter().map(|(key, value)| Some((scalar(key)?.to_ascii_lowercase(), value))).collect()
+        }
+        _ => None,
+    };
+    pairs.ok_or_else(|| format!("{place} is not a mapping; write lines such as `key: value`"))
+}
+
+fn scalar(value: &Yaml) -> Option<String> {
+    match value {
+        Yaml::String(text) | Yaml::Real(text) => Some(text.clone()),
+        Yaml::Integer(number) => Some(number.to_string()),
+        Yaml::Boolean(is_true) => Some(is_true.to_string()),
+        Yaml::Null => Some(String::new()),
+        _ => None,
+    }
+}

@@ -1,0 +1,54 @@
+//! [`Port`]: the addresses that a member listens on.
+
+use quorate_etcd::Protocols;
+
+use super::Flags;
+use super::url::{address, is_encrypted, list};
+
+/// An address that a member listens on. If the address is listed with both schemes, it accepts both kinds of connections.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Port {
+    /// `HOST:PORT`, or `unix://PATH`.
+    pub address: String,
+    pub accepts_tls: bool,
+    pub accepts_plaintext: bool,
+    /// The requests that the port serves, if it is for clients.
+    pub protocols: Protocols,
+}
+
+/// Returns the ports for clients. As in etcd, `--listen-client-http-urls` leaves only gRPC on `--listen-client-urls`.
+pub(super) fn for_clients(flags: &Flags) -> Result<Vec<Port>, String> {
+    let is_split = flags.given("listen-client-http-urls").is_some();
+    let mut ports = Vec::new();
+    add(&mut ports, flags, "listen-client-urls", if is_split { Protocols::Grpc } else { Protocols::All })?;
+    for (flag, protocols) in
+        [("listen-client-http-urls", Protocols::Http), ("listen-metrics-urls", Protocols::Metrics)]
+    {
+        if flags.given(flag).is_some() {
+            add(&mut ports, flags, flag, protocols)?;
+        }
+    }
+    Ok(ports)
+}
+
+/// Returns the ports for other members.
+pub(super) fn for_peers(flags: &Flags) -> Result<Vec<Port>, String> {
+    let mut ports = Vec::new();
+    add(&mut ports, flags, "listen-peer-urls", Protocols::All).map(|()| ports)
+}
+
+fn add(ports: &mut Vec<Port>, flags: &Flags, flag: &str, protocols: Protocols) -> Result<(), String> {
+    for url in list(flag, flags.value(flag))? {
+        let (address, accepts_tls) = (address(&url), is_encrypted(&url));
+        // The system chooses another port for each listener on port 0.
+        match ports.iter_mut().find(|port| port.address == address && !address.ends_with(":0")) {
+            Some(port) if port.protocols != protocols => {
+                return Err(format!("--{flag}: another flag lists {address} too; choose another port"));
+            }
+            Some(port) if accepts_tls => port.accepts_tls = true,
+            Some(port) => port.accepts_plaintext = true,
+            None => ports.push(Port { address, accepts_tls, accepts_plaintext: !accepts_tls, protocols }),
+        }
+    }
+    Ok(())
+}

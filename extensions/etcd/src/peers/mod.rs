@@ -1,0 +1,185 @@
+//! The transport between members: its ports, its TLS and its secret.
+
+mod accepting;
+mod dialer;
+
+use std::time::Duration;
+
+use credentials::LogThrottle;
+use futures::StreamExt;
+use futures::stream::{select_all, unfold};
+use quorate::config::TcpConfig;
+use quorate::transport::{Incoming, Secret, Tls, TransportError};
+use quorate::{Node, NodeId, Tcp};
+use quorate_etcd::{PeerTls, State};
+use tokio::time::sleep;
+
+use crate::flags::{PeerTlsSettings, Port, Settings, socket_path};
+use crate::listen::listen;
+use crate::self_signed;
+use accepting::Accepting;
+use dialer::PeerDialer;
+
+/// Interval at which the peer certificates and the peer secret are reloaded, so that rotations take effect.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
+/// Maximum number of different reload errors that are logged in an hour.
+const RELOAD_ERRORS_MAX: usize = 16;
+/// Room in a frame beyond the largest command.
+const FRAME_OVERHEAD_BYTES: usize = 1 << 20;
+
+/// The credentials with which a member connects to the others.
+#[derive(Default)]
+pub struct PeerCredentials {
+    secret: Option<Secret>,
+    /// The transport's own TLS, if that implements the flags.
+    built_in_tls: Option<Tls>,
+    /// Otherwise, TLS around the transport's connections.
+    outer_tls: Option<PeerTls>,
+}
+
+/// Opens the peer ports, and returns the transport of the member `id`, which dials `members`.
+///
+/// # Errors
+/// A message that names the port or the file.
+pub async fn transport(
+    settings: &Settings,
+    id: NodeId,
+    members: &[(NodeId, String)],
+) -> Result<(Tcp, PeerCredentials), String> {
+    let has_unix_peers = members.iter().any(|(_, address)| socket_path(address).is_some());
+    let mut credentials = match &settings.peer_tls {
+        Some(tls) => {
+            let needs_outer_tls =
+                has_unix_peers || settings.peer_ports.iter().any(|port| port.accepts_plaintext);
+            load_tls(tls, needs_outer_tls).map_err(|error| error.to_string())?
+        }
+        None => PeerCredentials::default(),
+    };
+    let (mut sources, mut exposed) = (Vec::new(), Vec::new());
+    for port in &settings.peer_ports {
+        let listener = listen(&port.address, settings.reuses_ports).await?;
+        exposed.extend(Some(port).filter(|_| !listener.is_local));
+        sources.push((
+            listener.incoming,
+            credentials.outer_tls.clone().filter(|_| port.accepts_tls),
+            port.accepts_plaintext,
+        ));
+    }
+    credentials.secret = load_secret(settings, &exposed)?;
+    let config =
+        TcpConfig::default().frame_bytes_max(settings.node_config.command_bytes_max + FRAME_OVERHEAD_BYTES);
+    let mut transport = Tcp::from_incoming(id, members.to_vec(), merge(sources)).with_config(config);
+    if has_unix_peers || credentials.outer_tls.is_some() {
+        let allows_plaintext = settings.peer_tls.as_ref().is_some_and(|tls| tls.dials_plaintext);
+        transport =
+            transport.with_dialer(PeerDialer { tls: credentials.outer_tls.clone(), allows_plaintext });
+    }
+    let transport = credentials.secret.clone().into_iter().fold(transport, Tcp::with_secret);
+    Ok((credentials.built_in_tls.iter().fold(transport, Tcp::with_tls), credentials))
+}
+
+fn load_tls(settings: &PeerTlsSettings, needs_outer_tls: bool) -> Result<PeerCredentials, TransportError> {
+    if let Some(content) = &settings.self_signed {
+        self_signed::ensure(&settings.config.port, content).map_err(TransportError)?;
+    }
+    let tls = PeerTls::new(settings.config.clone())?;
+    let built_in_tls = if needs_outer_tls { None } else { tls.built_in()? };
+    let outer_tls = Some(tls).filter(|_| built_in_tls.is_none()).inspect(PeerTls::warn_if_unusable);
+    Ok(PeerCredentials { secret: None, built_in_tls, outer_tls })
+}
+
+/// Merges the connections of all ports. Each port has its TLS, and a flag that says whether it accepts plaintext.
+fn merge(mut ports: Vec<(Incoming, Option<PeerTls>, bool)>) -> Incoming {
+    // A single listener keeps its address, which the transport names in its messages.
+    if let [(_, None, _)] = ports[..] {
+        return ports.remove(0).0;
+    }
+    Incoming::new(select_all(ports.into_iter().map(|(incoming, tls, accepts_plaintext)| {
+        let connections =
+            unfold(incoming, |mut incoming| async move { Some((incoming.accept().await, incoming)) });
+        let wrap = move |stream| match &tls {
+            Some(tls) => Accepting::wrap(stream, tls.clone(), accepts_plaintext),
+            None => stream,
+        };
+        connections.map(move |accepted| accepted.map(&wrap)).boxed()
+    })))
+}
+
+/// Loads the members' shared secret. Without a secret or verified certificates, any host that reaches an `exposed` port can pose as a
+/// member and bypass authentication. That causes a warning, or an error if clients need certificates and the port has no TLS at all.
+fn load_secret(settings: &Settings, exposed: &[&Port]) -> Result<Option<Secret>, String> {
+    if let Some(file) = &settings.peer_secret {
+        return Secret::from_file(file).map(Some).map_err(|error| format!("--peer-secret-file: {error}"));
+    }
+    let verifies_callers = settings.peer_tls.as_ref().is_some_and(|tls| tls.config.port.authority.is_some());
+    for port in exposed.iter().filter(|port| port.accepts_plaintext || !verifies_callers) {
+        let warning = format!(
+            "any host that reaches {} can change all data: give --peer-secret-file to all members, or use only https:// with --peer-trusted-ca-file",
+            port.address
+        );
+        if !port.accepts_tls && settings.tls.as_ref().is_some_and(|tls| tls.config.authority.is_some()) {
+            return Err(format!("clients need a certificate, but {warning}"));
+        }
+        tracing::warn!("{warning}");
+    }
+    Ok(None)
+}
+
+impl PeerCredentials {
+    /// Spawns a task that reloads the credentials periodically, and reports the certificates to the health checks of `node`.
+    pub fn keep_current(self, node: &Node<State>) {
+        let check = self
+            .outer_tls
+            .clone()
+            .map(|tls| node.add_health_check(move |findings| tls.check_health(findings)));
+        tokio::spawn(node.supervise("the reloading of credentials", async move {
+            let _check = check;
+            self.reload_periodically().await;
+        }));
+    }
+
+    async fn reload_periodically(&self) {
+        let mut errors = LogThrottle::new(RELOAD_ERRORS_MAX);
+        loop {
+            sleep(RELOAD_INTERVAL).await;
+            for (what, outcome) in [
+                ("certificates", self.built_in_tls.as_ref().map(Tls::reload)),
+                ("certificates", self.outer_tls.as_ref().map(PeerTls::reload)),
+                ("secrets", self.secret.as_ref().map(Secret::reload)),
+            ] {
+                if let Some(Err(error)) = outcome
+                    && errors.may_log(error.to_string()).is_some()
+                {
+                    tracing::warn!(
+                        "the {what} for members were not reloaded, so the previous {what} are used: {error}"
+                    );
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::flags::Action;
+
+    #[test]
+    fn open_peer_port_with_client_certificates_is_rejected() {
+        let secret = |flags: &str, is_exposed: bool| {
+            let Ok(Action::Member(flags)) =
+                Action::read(flags.split(' ').map(str::to_owned), std::iter::empty())
+            else {
+                panic!("{flags}")
+            };
+            let settings = Settings::from_flags(&flags).unwrap();
+            let exposed: Vec<_> = settings.peer_ports.iter().filter(|_| is_exposed).collect();
+            load_secret(&settings, &exposed).map(|secret| secret.is_some())
+        };
+        let closed = "--listen-client-urls=https://a:1 --cert-file=c --key-file=k --trusted-ca-file=a";
+        assert!(secret(closed, true).unwrap_err().contains("give --peer-secret-file"));
+        assert_eq!(secret(closed, false), Ok(false));
+        assert_eq!(secret("--name=a", true), Ok(false));
+        assert!(secret("--peer-secret-file=/nowhere", true).unwrap_err().contains("/nowhere"));
+    }
+}

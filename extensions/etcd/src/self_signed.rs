@@ -1,0 +1,57 @@
+//! Generates the certificates of `--auto-tls` and `--peer-auto-tls`.
+
+use std::error::Error;
+use std::fs::{self, DirBuilder, File};
+use std::io::Write;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::time::{Duration, SystemTime};
+
+use credentials::tls::{Certificate, CertificateAudit, Source};
+use quorate_etcd::TlsConfig;
+use rcgen::{CertificateParams, DnType, KeyPair};
+
+use crate::flags::SelfSigned;
+
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+/// Writes the certificate and the key that `config` names, unless they exist and are valid now.
+///
+/// # Errors
+/// A message that names the file.
+pub fn ensure(config: &TlsConfig, content: &SelfSigned) -> Result<(), String> {
+    if check(config).is_ok() {
+        return Ok(());
+    }
+    let file = config.certificate.display();
+    generate(config, content).map_err(|error| format!("cannot generate {file}: {error}"))?;
+    tracing::info!("generated the self-signed certificate {file}");
+    Ok(())
+}
+
+fn check(config: &TlsConfig) -> Result<(), Box<dyn Error>> {
+    let certificate = Certificate::parse(&fs::read(&config.certificate)?, &fs::read(&config.key)?, "")?;
+    let mut audit = CertificateAudit::default();
+    audit.add_certificate(&certificate, &Source::from(&*config.certificate));
+    Ok(audit.check()?)
+}
+
+fn generate(config: &TlsConfig, content: &SelfSigned) -> Result<(), Box<dyn Error>> {
+    let mut params = CertificateParams::new(content.hosts.clone())?;
+    params.distinguished_name.push(DnType::CommonName, "quorate-etcd");
+    let now = rcgen::date_time_ymd(1970, 1, 1) + SystemTime::UNIX_EPOCH.elapsed()?;
+    // Valid since yesterday, because the clocks of clients may be behind.
+    (params.not_before, params.not_after) = (now - DAY, now + DAY * 365 * u32::from(content.years));
+    let key = KeyPair::generate()?;
+    let certificate = params.self_signed(&key)?;
+    if let Some(directory) = config.certificate.parent() {
+        DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    }
+    // The certificate is written last, so that a crash never leaves it with another key.
+    let _ = fs::remove_file(&config.certificate);
+    for (path, text) in [(&config.key, key.serialize_pem()), (&config.certificate, certificate.pem())] {
+        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+    }
+    Ok(())
+}

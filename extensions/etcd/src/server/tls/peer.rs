@@ -1,0 +1,163 @@
+//! [`PeerTls`]: TLS between members, with the policies of etcd that the transport's own TLS lacks.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use consensus_api::health::Findings;
+use credentials::tls::{CertificateAudit, CertificateUsage, Source, caller};
+use credentials::{ByteStream, RefusalLog};
+use quorate::transport::TransportError;
+use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+use super::verifier::{self, Verifier};
+use super::{HANDSHAKE, TlsConfig, lock, read_certificate};
+
+/// The ALPN protocol of the transport's own TLS, so that members with either implementation connect.
+const PROTOCOL: &[u8] = b"quorate";
+
+/// The certificates and the policy of the connections between members.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct PeerTlsConfig {
+    /// The configuration of the peer port. Its allowed names also apply to dialled members.
+    pub port: TlsConfig,
+    /// The certificate and the key that this member presents when it dials, if they differ from those of `port`.
+    pub client_identity: Option<(PathBuf, PathBuf)>,
+    /// The file with the authorities that sign the certificates of dialled members. If `None`, these are not verified.
+    pub dialled_authority: Option<PathBuf>,
+}
+
+impl PeerTlsConfig {
+    /// Creates a configuration that uses the certificate and the authority of `port` in both directions.
+    pub fn new(port: TlsConfig) -> Self {
+        Self { dialled_authority: port.authority.clone(), client_identity: None, port }
+    }
+}
+
+/// TLS 1.3 around the connections of the transport. Clones share the certificates.
+#[derive(Clone, Debug)]
+pub struct PeerTls(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    config: PeerTlsConfig,
+    loaded: Mutex<Loaded>,
+    refusals: RefusalLog,
+}
+
+#[derive(Debug)]
+struct Loaded {
+    server: Arc<ServerConfig>,
+    client: Arc<ClientConfig>,
+    audit: CertificateAudit,
+    is_own_authority: bool,
+}
+
+impl PeerTls {
+    /// Reads the files of `config`.
+    ///
+    /// # Errors
+    /// If a file cannot be read or has invalid content.
+    pub fn new(config: PeerTlsConfig) -> Result<Self, TransportError> {
+        let loaded = Mutex::new(Loaded::read(&config)?);
+        Ok(Self(Arc::new(Shared { config, loaded, refusals: RefusalLog::new("the peer port") })))
+    }
+
+    /// Returns the transport's own TLS if it implements the configuration. Its refusals appear in the health of both members.
+    ///
+    /// # Errors
+    /// If a file cannot be read or has invalid content.
+    pub fn built_in(&self) -> Result<Option<quorate::transport::Tls>, TransportError> {
+        let PeerTlsConfig { port, client_identity, dialled_authority } = &self.0.config;
+        let is_implemented = port.allowed_common_names.is_empty()
+            && port.allowed_hosts.is_empty()
+            && client_identity.is_none()
+            && *dialled_authority == port.authority
+            && !lock(&self.0.loaded).is_own_authority;
+        let Some(authority) = port.authority.as_ref().filter(|_| is_implemented) else { return Ok(None) };
+        Ok(Some(quorate::transport::Tls::from_files(&port.certificate, &port.key, authority)?.naming_hosts()))
+    }
+
+    /// Reads the files again. New connections use the new certificates.
+    ///
+    /// # Errors
+    /// If a file is invalid, or a certificate is not usable. Nothing changes then.
+    pub fn reload(&self) -> Result<(), TransportError> {
+        let next = Loaded::read(&self.0.config)?;
+        next.audit.check()?;
+        *lock(&self.0.loaded) = next;
+        Ok(())
+    }
+
+    /// Logs a warning if other members will reject the certificates in use.
+    pub fn warn_if_unusable(&self) {
+        lock(&self.0.loaded).audit.warn();
+    }
+
+    /// Adds the certificates in use to a health check.
+    pub fn check_health(&self, findings: &mut Findings) {
+        lock(&self.0.loaded).audit.report(findings);
+    }
+
+    /// Runs the handshake on an accepted connection. With `is_optional`, a connection without TLS is returned unchanged.
+    ///
+    /// # Errors
+    /// If the handshake fails. The cause is logged.
+    pub async fn accept(&self, mut stream: ByteStream, is_optional: bool) -> io::Result<ByteStream> {
+        if is_optional && stream.peek().await? != Some(HANDSHAKE) {
+            return Ok(stream);
+        }
+        let (from, config) = (stream.remote_addr(), Arc::clone(&lock(&self.0.loaded).server));
+        let accepted = TlsAcceptor::from(config).accept(stream).await;
+        accepted.map(ByteStream::new).inspect_err(|error| verifier::record(&self.0.refusals, from, error))
+    }
+
+    /// Runs the handshake on a connection to the member at `host`.
+    ///
+    /// # Errors
+    /// If the handshake fails.
+    pub async fn connect(&self, stream: ByteStream, host: &str) -> io::Result<ByteStream> {
+        let host = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+        let config = Arc::clone(&lock(&self.0.loaded).client);
+        let connected = TlsConnector::from(config).connect(host, stream).await;
+        connected.map(ByteStream::new).map_err(|error| {
+            let reason = verifier::explain(&error).map_or_else(|| error.to_string(), |(_, reason)| reason);
+            io::Error::new(error.kind(), format!("the TLS handshake failed: {reason}"))
+        })
+    }
+}
+
+impl Loaded {
+    fn read(config: &PeerTlsConfig) -> Result<Self, TransportError> {
+        let PeerTlsConfig { port, client_identity, dialled_authority } = config;
+        let read = |file: Option<&Path>| file.map(credentials::tls::read).transpose();
+        let mut audit = CertificateAudit::default();
+        let certificate = read_certificate(&port.certificate, &port.key, &mut audit)?;
+        let client_certificate =
+            client_identity.as_ref().map(|(file, key)| read_certificate(file, key, &mut audit));
+        let client_certificate = client_certificate.transpose()?;
+        let content = read(port.authority.as_deref())?;
+        let callers = Verifier::new(port, content.as_deref())?;
+        let is_own_authority = callers.is_authority(&certificate.leaf());
+        if let Some((file, content)) = port.authority.as_deref().zip(content.as_deref()) {
+            let source = Source::from(file);
+            audit.add_authorities(content, &source);
+            let usage = if client_identity.is_some() {
+                CertificateUsage::Server
+            } else {
+                CertificateUsage::ServerAndClient
+            };
+            if !is_own_authority {
+                audit.require_issuer(&certificate, usage, content, &source);
+            }
+        }
+        let identity = client_certificate.as_ref().unwrap_or(&certificate);
+        let mut client = caller(Arc::new(RootCertStore::empty()), Some(identity), PROTOCOL)?;
+        let dialled = Verifier::new(port, read(dialled_authority.as_deref())?.as_deref())?;
+        Arc::make_mut(&mut client).dangerous().set_certificate_verifier(dialled);
+        Ok(Self { server: certificate.server(callers, PROTOCOL)?, client, audit, is_own_authority })
+    }
+}

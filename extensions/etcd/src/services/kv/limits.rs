@@ -1,0 +1,27 @@
+//! The limits of requests. Each member checks the requests of its own clients, so members may have different limits.
+
+use coordination::Transaction;
+use tonic::Status;
+
+use crate::grpc::status::{from_store_refusal, too_large};
+use crate::member::{LOCAL, Member};
+use crate::state::State;
+
+/// Maximum size of a request that members of every version can replicate, in bytes.
+const PORTABLE_BYTES_MAX: usize = 7 << 20;
+
+impl Member {
+    /// Rejects an oversized write before it reaches the log.
+    pub(super) async fn check_size(&self, request: &impl prost::Message) -> Result<(), Status> {
+        let bytes = request.encoded_len();
+        let fits = bytes <= self.config().request_bytes_max
+            && (bytes <= PORTABLE_BYTES_MAX || self.read(LOCAL, State::has_raised_limits).await?);
+        if fits { Ok(()) } else { Err(too_large()) }
+    }
+
+    /// Rejects an invalid or overlong transaction before it reaches the log.
+    pub(super) fn check_transaction(&self, transaction: &Transaction) -> Result<(), Status> {
+        let checked = transaction.check_with_limit(self.config().transaction_operations_max);
+        checked.map_err(|refusal| from_store_refusal(&refusal))
+    }
+}

@@ -1,0 +1,73 @@
+//! Guards `--wal-dir`. A member whose flag has changed, or whose disk is not mounted, must not start with an empty log.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+
+/// The file in the data directory that names the log's directory, if that is elsewhere.
+const RECORD: &str = "wal-dir";
+
+/// Checks that the log of the data directory `data` is at `log`, unless there is no log yet. Records a `log` outside of `data`.
+///
+/// # Errors
+/// A message that says where the log was, and how to move it.
+pub fn check(data: &Path, log: &Path) -> Result<(), String> {
+    let (record, inside) = (data.join(RECORD), data.join("log"));
+    let problem = |error: io::Error| format!("{}: {error}", record.display());
+    let previous = match fs::read_to_string(&record) {
+        Ok(path) => Some(path),
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            inside.exists().then(|| inside.display().to_string())
+        }
+        Err(error) => return Err(problem(error)),
+    };
+    if let Some(previous) = previous.as_ref().filter(|_| !log.exists()) {
+        return Err(format!(
+            "the log of this member was in {previous}, and {} does not exist; mount its disk, correct --wal-dir, or move the log there",
+            log.display()
+        ));
+    }
+    if inside.exists() && fs::canonicalize(&inside).ok() != fs::canonicalize(log).ok() {
+        return Err(format!(
+            "{} and {} both exist; correct --wal-dir, or remove the stale log",
+            inside.display(),
+            log.display()
+        ));
+    }
+    if log == inside {
+        return if record.exists() { fs::remove_file(&record).map_err(problem) } else { Ok(()) };
+    }
+    let path = log.display().to_string();
+    if previous.as_ref() == Some(&path) {
+        return Ok(());
+    }
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(log)
+        .map_err(|error| format!("--wal-dir: {path}: {error}"))?;
+    let mut file = File::create(&record).map_err(problem)?;
+    file.write_all(path.as_bytes()).and_then(|()| file.sync_all()).map_err(problem)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changed_flag_without_moved_log_is_refused() {
+        let (data, disk) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let (data, inside, outside) = (data.path(), data.path().join("log"), disk.path().join("log"));
+        check(data, &inside).unwrap();
+        fs::create_dir(&inside).unwrap();
+        for (from, to) in [(&inside, &outside), (&outside, &inside)] {
+            assert!(check(data, to).unwrap_err().contains(&format!("was in {}", from.display())));
+            fs::rename(from, to).unwrap();
+            check(data, to).unwrap();
+            check(data, to).unwrap();
+        }
+        fs::create_dir(&outside).unwrap();
+        assert!(check(data, &outside).unwrap_err().contains("both exist"));
+    }
+}
