@@ -16,6 +16,7 @@ use crate::print;
 const STATE: &str = "state";
 /// The file beside the log of a member of `quorate-etcd`.
 const ETCD_ORIGIN: &str = "origin.json";
+const ETCD_REMEDY: &str = "start quorate-etcd on it with --force-new-cluster";
 
 /// The options of `recover`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -41,15 +42,24 @@ pub(crate) struct Settings {
 pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Failure> {
     new_member::check_no_group(options)?;
     let survivor = Survivor::open(&settings.directory).await.map_err(|error| error.to_string())?;
-    check_service(&survivor, options)?;
+    check_cluster(&survivor, options)?;
     let (mut json, description) = (describe(&survivor), printable_lines(&survivor.to_string()));
     let (Some(into), Some(accepted)) = (&settings.new.into, &settings.accept_loss_of) else {
-        let text = format!(
-            "{description}Nothing was done. To bootstrap a cluster from it: --new-cluster NAME --into EMPTY-DIRECTORY --accept-loss-of {}\n",
-            survivor.log().store()
-        );
+        let store = survivor.log().store();
+        let remedy = if is_of_etcd(&survivor) {
+            ETCD_REMEDY.to_owned()
+        } else {
+            format!("--new-cluster NAME --into EMPTY-DIRECTORY --accept-loss-of {store}")
+        };
+        let text = format!("{description}Nothing was done. To bootstrap a cluster from it: {remedy}\n");
         return Ok(print(&if options.json { format!("{json}\n") } else { text })?);
     };
+    if is_of_etcd(&survivor) {
+        let directory = survivor.directory().display();
+        return Err(
+            format!("{directory} belongs to quorate-etcd, which recovers in place; {ETCD_REMEDY}").into()
+        );
+    }
     let (log, state) = settings.layout(&survivor, into)?;
     let (engine, last) = (survivor.engine(), survivor.log().last().0);
     let member = settings.new.member(&log, survivor.node(), engine, survivor.log().membership())?;
@@ -89,8 +99,8 @@ impl Settings {
     }
 }
 
-/// Checks that the survivor belongs to the cluster that `--cluster` names, and to a service that can start on the result.
-fn check_service(survivor: &Survivor, options: &Options) -> Result<(), String> {
+/// Checks that the survivor belongs to the cluster that `--cluster` names.
+fn check_cluster(survivor: &Survivor, options: &Options) -> Result<(), String> {
     let (directory, cluster) = (survivor.directory(), survivor.cluster());
     if !options.cluster.is_empty() && options.cluster != cluster {
         return Err(format!(
@@ -99,14 +109,12 @@ fn check_service(survivor: &Survivor, options: &Options) -> Result<(), String> {
             options.cluster
         ));
     }
-    if directory.ends_with("log") && directory.with_file_name(ETCD_ORIGIN).exists() {
-        return Err(format!(
-            "{} belongs to quorate-etcd, which derives the IDs of its members from its flags, and would refuse the new directory; \
-             restore a snapshot with `quorate-etcd restore`",
-            directory.display()
-        ));
-    }
     Ok(())
+}
+
+/// Returns whether the survivor is a member of `quorate-etcd`, whose directory holds more than the log.
+fn is_of_etcd(survivor: &Survivor) -> bool {
+    survivor.directory().ends_with("log") && survivor.directory().with_file_name(ETCD_ORIGIN).exists()
 }
 
 fn describe(survivor: &Survivor) -> Value {

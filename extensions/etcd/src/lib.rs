@@ -53,5 +53,5 @@ pub use compat::Offer;
 pub use config::ServerConfig;
 pub use member::{VERSION, member_id};
 pub use server::{PeerTls, PeerTlsConfig, PortServices, Protocols, Retention, Server, Tls, TlsConfig};
-pub use snapshot::snapshot_to_backup;
+pub use snapshot::{snapshot_to_backup, snapshot_to_backup_unverified};
 pub use state::{Alarm, Announcement, Answer, Command, Feeds, Refusal, State, StateSnapshot};

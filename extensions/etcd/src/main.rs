@@ -4,6 +4,7 @@
 
 mod clients;
 mod flags;
+mod lifecycle;
 mod listen;
 mod peers;
 mod restore;
@@ -17,7 +18,7 @@ use std::process::ExitCode;
 use std::sync::mpsc;
 use std::thread;
 
-use flags::{Action, Settings};
+use flags::{Action, RestoreFlags, Settings};
 use tokio::runtime::Runtime;
 
 /// File descriptors that a member reserves for its log, its snapshots and its peers.
@@ -45,13 +46,14 @@ fn parse_and_run() -> Result<(), String> {
         Some((name.into_string().ok()?, value.into_string().ok()?)) // etcd's variables are UTF-8
     });
     let arguments = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
+    let (restore_flags, arguments) = RestoreFlags::extract(arguments)?;
     let (flags, mut members) = match Action::read(arguments, environment)? {
         // A broken pipe, as with `head`, is not an error.
         Action::Text(text) => return io::stdout().write_all(text.as_bytes()).or(Ok(())),
         Action::Member(flags) => (flags.clone(), vec![Settings::from_flags(&flags)?]),
         Action::Restore(file, flags) => {
             let settings = Settings::from_flags(&flags)?;
-            return runtime()?.block_on(restore::restore(&file, &settings));
+            return runtime()?.block_on(restore::restore(&file, &settings, restore_flags));
         }
         Action::Local(flags) => (flags.clone(), Settings::local(&flags)?),
     };

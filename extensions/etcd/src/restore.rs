@@ -1,77 +1,135 @@
 //! The command `restore`: initializes a member of a new cluster from a snapshot of this server or of etcd.
 
+use std::fmt::Display;
 use std::fs::{self, File};
-use std::io::{self, BufWriter};
+use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use quorate::admin::NewCluster;
-use quorate::backup::{BackupError, BackupInfo, restore_backup};
-use quorate::engine::Engine;
-use quorate::{FileLog, MultiPaxos, Paxos, Raft};
-use quorate_etcd::{State, snapshot_to_backup};
+use quorate::admin::EngineKind;
+use quorate::backup::{BackupInfo, OpenBackup, write_backup};
+use quorate::offline::{self, NewMember, check_empty};
+use quorate::{MultiPaxos, Paxos, Raft};
+use quorate_etcd::{State, snapshot_to_backup, snapshot_to_backup_unverified};
 
-use crate::flags::{EngineChoice, Origin, Settings};
-use crate::run::{create_data_directory, save_origin};
+use crate::flags::{EngineChoice, RestoreFlags, Settings};
+use crate::lifecycle::{DataDirectory, Origin};
+use crate::wal_directory;
 
-/// Temporary file with the snapshot in quorate's backup format. Going through a file avoids holding the state in memory twice.
-const BACKUP: &str = "restoring";
-
-/// Creates and fills the data directory of a member of the new cluster.
+/// Fills the data directory of a member of the new cluster. The directory must be missing or empty.
 ///
 /// # Errors
-/// A message that describes the fault in the snapshot or the flags. No new directory is left behind.
-pub async fn restore(file: &Path, settings: &Settings) -> Result<(), String> {
-    let data = settings.data.display();
-    if settings.data.exists() {
-        return Err(format!("{data} exists already; choose another --data-dir, or remove it"));
-    }
-    create_data_directory(settings).map_err(|error| format!("{data}: {error}"))?;
-    if let Err(problem) = import_snapshot(file, settings).await {
-        // A member would treat the partial directory as new, and start without keys.
-        let _ = fs::remove_dir_all(&settings.data);
+/// A message that describes the fault in the snapshot or the flags. The directory is left as it was.
+pub async fn restore(file: &Path, settings: &Settings, flags: RestoreFlags) -> Result<(), String> {
+    let (data, existed) = (&settings.data, settings.data.exists());
+    let directory = DataDirectory::open(data, &settings.log)?;
+    check_empty(data).map_err(|error| format!("--data-dir: {error}"))?;
+    check_empty(&settings.log).map_err(|error| format!("--wal-dir: {error}"))?;
+    if let Err(problem) = (Restore { file, settings, flags, directory: &directory }).run().await {
+        directory.discard_restore();
+        if !existed {
+            let _ = fs::remove_dir(data);
+        }
         return Err(problem);
     }
-    println!("{data} holds the data of {}; start it with the same flags", settings.announcement.name);
+    println!(
+        "{} holds the data of {}; start it with the same flags",
+        data.display(),
+        settings.announcement.name
+    );
     Ok(())
 }
 
-async fn import_snapshot(file: &Path, settings: &Settings) -> Result<(), String> {
-    let (backup, path) = (settings.data.join(BACKUP), file.display());
-    let backup_error = |error: io::Error| format!("{}: {error}", backup.display());
-    let snapshot = File::open(file).map_err(|error| format!("{path}: {error}"))?;
-    // The file contains password hashes.
-    let out = File::options().write(true).create_new(true).mode(0o600).open(&backup).map_err(backup_error)?;
-    let warnings =
-        snapshot_to_backup(snapshot, &mut BufWriter::new(out)).map_err(|error| match error.kind() {
-            io::ErrorKind::InvalidData => format!("{path}: {error}"),
-            _ => format!("{path} cannot be copied into {}: {error}", settings.data.display()),
-        })?;
-    warnings.iter().for_each(|warning| eprintln!("quorate-etcd: {path}: {warning}"));
-    let restored = match settings.engine {
-        EngineChoice::Raft => restore_with::<Raft>(&backup, settings).await,
-        EngineChoice::MultiPaxos => restore_with::<MultiPaxos>(&backup, settings).await,
-        EngineChoice::Paxos => restore_with::<Paxos>(&backup, settings).await,
-    };
-    restored.map_err(|problem| format!("{path}: {problem}"))?;
-    fs::remove_file(&backup).map_err(backup_error)?;
-    save_origin(settings)
+/// A restore in progress. The snapshot goes through a file in quorate's backup format, so that the state is not in memory twice.
+struct Restore<'a> {
+    file: &'a Path,
+    settings: &'a Settings,
+    flags: RestoreFlags,
+    directory: &'a DataDirectory,
 }
 
-async fn restore_with<E: Engine>(backup: &Path, settings: &Settings) -> Result<(), String> {
-    let open = || async { tokio::fs::File::open(backup).await.map_err(|error| error.to_string()) };
-    let message = |error: BackupError| error.to_string();
-    let old_cluster = BackupInfo::read(open().await?).await.map_err(message)?.cluster;
-    let Origin { cluster, id, members, .. } = &settings.origin;
-    if old_cluster.as_str() == cluster {
-        return Err(format!(
-            "the snapshot's cluster was also called {cluster}; give the new cluster another --initial-cluster-token, the same on all members"
-        ));
+impl Restore<'_> {
+    async fn run(&self) -> Result<(), String> {
+        self.convert()?;
+        if self.flags.revision_bump > 0 {
+            self.bump_revision().await?;
+        }
+        let (origin, _) = self.create_log(&self.directory.log()).await?;
+        self.directory.save_origin(&origin)?;
+        wal_directory::check(&self.settings.data, &self.settings.log)?;
+        fs::remove_file(self.directory.restoring()).map_err(|error| self.write_error(&error))?;
+        self.directory.sync()
     }
-    let new = NewCluster { name: cluster.clone(), members: members.iter().map(|(id, _)| *id).collect() };
-    let log = FileLog::open(&settings.log).map_err(|error| error.to_string())?;
-    let backup = open().await?;
-    let restored =
-        restore_backup::<E, _>(old_cluster.as_str(), backup, &new, (*id, log), State::default()).await;
-    restored.map(drop).map_err(message)
+
+    /// Converts the snapshot into the backup.
+    fn convert(&self) -> Result<(), String> {
+        let snapshot = File::open(self.file).map_err(|error| self.snapshot_error(&error))?;
+        let convert =
+            if self.flags.skips_hash_check { snapshot_to_backup_unverified } else { snapshot_to_backup };
+        let warnings = convert(snapshot, &mut self.create_backup()?).map_err(|error| match error.kind() {
+            io::ErrorKind::InvalidData => self.snapshot_error(&error),
+            _ => self.write_error(&error),
+        })?;
+        warnings.iter().for_each(|warning| eprintln!("quorate-etcd: {}", self.snapshot_error(warning)));
+        Ok(())
+    }
+
+    /// Replaces the backup by a backup with the bumped revision. Reads the state through a temporary log, which works for all formats.
+    async fn bump_revision(&self) -> Result<(), String> {
+        let (log, amount) = (self.directory.new_log(), self.flags.revision_bump);
+        let cluster = self.describe_backup().await?.cluster;
+        let (_, mut state) = self.create_log(&log).await?;
+        fs::remove_dir_all(&log).map_err(|error| self.write_error(&error))?;
+        state.bump_revision(amount).map_err(|failure| format!("--bump-revision={amount}: {}", failure.0))?;
+        let mut backup = self.create_backup()?;
+        write_backup(cluster, &state, &mut backup)
+            .and_then(|()| backup.flush())
+            .map_err(|error| self.write_error(&error))
+    }
+
+    /// Creates the member's log at `path` from the backup. Returns the member's origin and the state.
+    async fn create_log(&self, path: &Path) -> Result<(Origin, State), String> {
+        let info = self.describe_backup().await?;
+        let origin = Origin::restored(self.settings, info.cluster.as_str(), info.checksum);
+        let member =
+            NewMember::new(&origin.cluster, origin.id, origin.members.iter().map(|(id, _)| *id), path);
+        let engine = match self.settings.engine {
+            EngineChoice::Raft => EngineKind::of::<Raft>(),
+            EngineChoice::MultiPaxos => EngineKind::of::<MultiPaxos>(),
+            EngineChoice::Paxos => EngineKind::of::<Paxos>(),
+        };
+        let backup =
+            OpenBackup::open(self.open_backup().await?).await.map_err(|error| self.snapshot_error(&error))?;
+        let state = offline::restore(backup, engine, &member, State::default()).await;
+        Ok((origin, state.map_err(|error| self.snapshot_error(&error))?))
+    }
+
+    /// Creates or truncates the backup. Its name is durable before a log exists, because it marks the restore as incomplete.
+    fn create_backup(&self) -> Result<BufWriter<File>, String> {
+        // The file contains password hashes.
+        let file = File::options()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(self.directory.restoring());
+        let file = file.map_err(|error| self.write_error(&error))?;
+        self.directory.sync().map(|()| BufWriter::new(file))
+    }
+
+    async fn open_backup(&self) -> Result<tokio::fs::File, String> {
+        tokio::fs::File::open(self.directory.restoring()).await.map_err(|error| self.write_error(&error))
+    }
+
+    async fn describe_backup(&self) -> Result<BackupInfo, String> {
+        BackupInfo::read(self.open_backup().await?).await.map_err(|error| self.snapshot_error(&error))
+    }
+
+    fn snapshot_error(&self, error: &dyn Display) -> String {
+        format!("{}: {error}", self.file.display())
+    }
+
+    fn write_error(&self, error: &io::Error) -> String {
+        format!("{} cannot be copied into {}: {error}", self.file.display(), self.settings.data.display())
+    }
 }

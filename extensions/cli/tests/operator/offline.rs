@@ -131,5 +131,5 @@ async fn recover_unsuitable_directory_names_cause_and_changes_nothing() {
     refused("recover new", "it was recovered, and has not run since").await;
     assert_eq!(start::<Sum>("new", &path("new/log")).unwrap().read(|sum| sum.0).await, Ok(5));
     fs::write(path("old/origin.json"), "{}").unwrap();
-    refused("recover old", "belongs to quorate-etcd").await;
+    refused(&format!("{accepted} etcd"), "start quorate-etcd on it with --force-new-cluster").await;
 }

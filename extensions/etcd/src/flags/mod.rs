@@ -3,6 +3,7 @@
 mod file;
 mod limits;
 mod ports;
+mod recovery;
 mod settings;
 mod table;
 #[cfg(test)]
@@ -15,11 +16,12 @@ use std::path::PathBuf;
 
 pub use ports::Port;
 use program::{LogFormat, Logging};
-pub use settings::{EngineChoice, Origin, Settings};
+pub use recovery::RestoreFlags;
+pub use settings::{EngineChoice, Settings};
 use table::{Effect, TABLE};
 pub use tls::{ClientTlsSettings, PeerTlsSettings, SelfSigned};
 use tracing::Level;
-pub use url::{host, socket_path};
+pub use url::{dialled_address, host, socket_path};
 
 /// The flags that were given, by name.
 #[derive(Clone, Default, Debug)]

@@ -11,6 +11,7 @@ use quorate_etcd::{Announcement, Retention, ServerConfig, member_id};
 use super::Flags;
 use super::limits::{COMMAND_BYTES_MAX, with_limits};
 use super::ports::{self, Port};
+use super::recovery::RecoveryFlags;
 use super::tls::{ClientTlsSettings, PeerTlsSettings, Side};
 use super::url::{address, list};
 
@@ -39,6 +40,7 @@ pub struct Settings {
     /// The certificates for peer connections, if these use TLS.
     pub peer_tls: Option<PeerTlsSettings>,
     pub origin: Origin,
+    pub recovery: RecoveryFlags,
     pub node_config: NodeConfig,
     pub server: ServerConfig,
     pub retention: Option<Retention>,
@@ -46,8 +48,8 @@ pub struct Settings {
     pub warnings: Vec<String>,
 }
 
-/// A member's identity and initial cluster. Taken from the flags at the first start, and from `origin.json` at later starts.
-#[derive(Clone, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
+/// A member's identity and initial cluster according to the flags, which count only at the first start.
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Origin {
     pub cluster: String,
     pub id: NodeId,
@@ -121,6 +123,7 @@ impl Settings {
             peer_secret: flags.given("peer-secret-file").map(PathBuf::from),
             origin: origin(flags, &name, &peer_urls)?,
             server: with_limits(server(flags, &node_config)?, flags, &mut warnings)?,
+            recovery: RecoveryFlags::from_flags(flags),
             node_config,
             retention: retention(flags, &mut warnings)?,
             announcement: Announcement { name, peer_urls, client_urls, awaits_vote: false },

@@ -119,6 +119,21 @@ pub(super) const TABLE: &[Entry] = &[
         "new, or existing for a member that was added with `etcdctl member add`",
     ),
     supported("initial-cluster-token", "etcd-cluster", "the cluster's name"),
+    supported_switch(
+        "force-new-cluster",
+        "false",
+        "after a lost majority, continue as the only member; may lose writes",
+    ),
+    supported_switch(
+        "accept-moved-data",
+        "false",
+        "confirms that a copied data directory replaces the original",
+    ),
+    supported_switch(
+        "rejoin-if-damaged",
+        "false",
+        "replaces a damaged log with the data of the other members",
+    ),
     supported("heartbeat-interval", "100", "milliseconds between a leader's heartbeats"),
     supported(
         "election-timeout",
@@ -255,7 +270,6 @@ pub(super) const TABLE: &[Entry] = &[
     ignored("client-key-file", "the server opens no client connections to itself"),
     refused("enable-v2v3", NO_VERSION_2),
     refused_switch("enable-grpc-gateway", "there is no JSON interface; use gRPC"),
-    refused_switch("force-new-cluster", "see docs/recovery.md for what to do when a majority is lost"),
 ];
 
 /// Looks up a flag by name, with or without the prefix `experimental-`.
@@ -270,7 +284,8 @@ A replicated store that etcd's clients work with.
 
   quorate-etcd local                      three members on this machine
   quorate-etcd --name n1 ...              one member of a cluster
-  quorate-etcd restore FILE --name n1 ... bootstraps a new cluster from a snapshot of this server or of etcd
+  quorate-etcd restore FILE --name n1 ... bootstraps a new cluster from a snapshot of this server or of etcd;
+                                          also `snapshot restore`, with --skip-hash-check, --bump-revision N --mark-compacted
 
 Flags are etcd's, also as variables such as ETCD_NAME:
 

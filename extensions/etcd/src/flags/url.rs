@@ -55,6 +55,11 @@ pub(super) fn address(url: &str) -> String {
     }
 }
 
+/// Returns the address in a peer URL of any spelling, or `None` if the URL is invalid.
+pub fn dialled_address(url: &str) -> Option<String> {
+    normalize(url, false).ok().map(|url| address(&url))
+}
+
 /// Returns the path in the address of a Unix socket, or `None` for any other address.
 pub fn socket_path(address: &str) -> Option<&str> {
     address.strip_prefix(UNIX)

@@ -8,7 +8,7 @@ pub(crate) mod watch_scheduler;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -58,7 +58,10 @@ struct Shared {
     watch_scheduler: WatchScheduler,
     token_lifetime: Duration,
     config: ServerConfig,
-    cluster_id: u64,
+    /// The cluster ID that the cluster's name determines.
+    named_cluster_id: u64,
+    random_ids: RandomIds,
+    log_replay: OnceLock<LogReplay>,
     status: watch::Receiver<NodeStatus>,
     availability: watch::Receiver<Availability>,
     contenders: Contenders,
@@ -66,10 +69,20 @@ struct Shared {
     measures_time: AtomicBool,
 }
 
+/// A blocking function that returns the state after the last entry of the member's log.
+pub(crate) type LogReplay = Arc<dyn Fn() -> Result<State, String> + Send + Sync>;
+
+/// Which IDs are random, instead of derived from the cluster's name.
+#[derive(Default)]
+pub(crate) struct RandomIds {
+    pub(crate) of_cluster: AtomicBool,
+    pub(crate) of_members: AtomicBool,
+}
+
 impl Member {
     /// Creates a handle with the caller [`Caller::Server`], and spawns its background tasks.
     pub(crate) fn new(node: Node<State>, feeds: Feeds, config: &ServerConfig) -> Self {
-        let (cluster_id, status) = (stable_hash(&[node.cluster().as_str()]), node.watch());
+        let (named_cluster_id, status) = (stable_hash(&[node.cluster().as_str()]), node.watch());
         let availability = availability::track(status.clone(), config.election_timeout.saturating_mul(3));
         let (watch_scheduler, wake_in_batches) = WatchScheduler::new();
         tokio::spawn(node.supervise("the scheduler of watch streams", wake_in_batches));
@@ -84,7 +97,9 @@ impl Member {
             watch_scheduler,
             token_lifetime: config.token_lifetime,
             config: config.clone(),
-            cluster_id,
+            named_cluster_id,
+            random_ids: RandomIds::default(),
+            log_replay: OnceLock::new(),
             status,
             availability,
             contenders: Contenders::default(),
@@ -168,6 +183,31 @@ impl Member {
         self.shared.contenders.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(crate) fn log_replay(&self) -> &OnceLock<LogReplay> {
+        &self.shared.log_replay
+    }
+
+    pub(crate) fn random_ids(&self) -> &RandomIds {
+        &self.shared.random_ids
+    }
+
+    /// Returns the cluster ID that clients see. A random ID is 0 until the member has bootstrapped or joined its cluster.
+    fn cluster_id(&self) -> u64 {
+        if !self.random_ids().of_cluster.load(Ordering::Relaxed) {
+            return self.shared.named_cluster_id;
+        }
+        self.node().cluster_id().and_then(|id| id.0.first_chunk().copied()).map_or(0, u64::from_be_bytes)
+    }
+
+    /// Returns the ID for a new member at `peer_urls`.
+    pub(crate) fn new_member_id(&self, peer_urls: &[String]) -> Result<NodeId, Status> {
+        // The node has a cluster ID once no member runs version 0.1.1, which derives its own ID from its flags.
+        if !self.random_ids().of_members.load(Ordering::Relaxed) || self.node().cluster_id().is_none() {
+            return Ok(member_id(self.node().cluster().as_str(), peer_urls));
+        }
+        getrandom::u64().map(|id| NodeId(id.max(1))).map_err(|error| Status::internal(error.to_string()))
+    }
+
     /// Returns a response header. `revision` must be that of the request, not the newest: clients read the revision of their writes from it.
     #[expect(
         clippy::unnecessary_wraps,
@@ -175,7 +215,7 @@ impl Member {
     )]
     pub(crate) fn header(&self, revision: Revision) -> Option<ResponseHeader> {
         let raft_term = self.shared.status.borrow().generation.round;
-        let (cluster_id, member_id) = (self.shared.cluster_id, self.shared.node.id().0);
+        let (cluster_id, member_id) = (self.cluster_id(), self.shared.node.id().0);
         Some(ResponseHeader { cluster_id, member_id, revision: to_i64(revision.0), raft_term })
     }
 
@@ -268,7 +308,8 @@ impl Member {
 /// Reads this member's applied state without contacting other members. etcd calls this a serializable read.
 pub(crate) const LOCAL: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 
-/// Returns the ID of the member that was added or bootstrapped with `peer_urls`. All members compute the same ID.
+/// Returns the ID of the initial member with `peer_urls`. All members compute the same ID. An added member has this ID too, unless the
+/// server [assigns random IDs](crate::Server::assign_random_member_ids).
 pub fn member_id(cluster: &str, peer_urls: &[String]) -> NodeId {
     let mut urls: Vec<&str> = peer_urls.iter().map(|url| url.trim_end_matches('/')).collect();
     urls.sort_unstable();

@@ -10,10 +10,10 @@ use tonic::async_trait;
 
 use crate::flags::{host, socket_path};
 
-pub(super) struct PeerDialer {
-    pub(super) tls: Option<PeerTls>,
+pub struct PeerDialer {
+    pub tls: Option<PeerTls>,
     /// Whether a failed TLS handshake is followed by a connection without TLS.
-    pub(super) allows_plaintext: bool,
+    pub allows_plaintext: bool,
 }
 
 #[async_trait]

@@ -18,7 +18,7 @@ use crate::flags::{PeerTlsSettings, Port, Settings, socket_path};
 use crate::listen::listen;
 use crate::self_signed;
 use accepting::Accepting;
-use dialer::PeerDialer;
+pub use dialer::PeerDialer;
 
 /// Interval at which the peer certificates and the peer secret are reloaded, so that rotations take effect.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
@@ -28,7 +28,6 @@ const RELOAD_ERRORS_MAX: usize = 16;
 const FRAME_OVERHEAD_BYTES: usize = 1 << 20;
 
 /// The credentials with which a member connects to the others.
-#[derive(Default)]
 pub struct PeerCredentials {
     secret: Option<Secret>,
     /// The transport's own TLS, if that implements the flags.
@@ -37,60 +36,72 @@ pub struct PeerCredentials {
     outer_tls: Option<PeerTls>,
 }
 
-/// Opens the peer ports, and returns the transport of the member `id`, which dials `members`.
-///
-/// # Errors
-/// A message that names the port or the file.
-pub async fn transport(
-    settings: &Settings,
-    id: NodeId,
-    members: &[(NodeId, String)],
-) -> Result<(Tcp, PeerCredentials), String> {
-    let has_unix_peers = members.iter().any(|(_, address)| socket_path(address).is_some());
-    let mut credentials = match &settings.peer_tls {
-        Some(tls) => {
-            let needs_outer_tls =
-                has_unix_peers || settings.peer_ports.iter().any(|port| port.accepts_plaintext);
-            load_tls(tls, needs_outer_tls).map_err(|error| error.to_string())?
-        }
-        None => PeerCredentials::default(),
-    };
-    let (mut sources, mut exposed) = (Vec::new(), Vec::new());
-    for port in &settings.peer_ports {
-        let listener = listen(&port.address, settings.reuses_ports).await?;
-        exposed.extend(Some(port).filter(|_| !listener.is_local));
-        sources.push((
-            listener.incoming,
-            credentials.outer_tls.clone().filter(|_| port.accepts_tls),
-            port.accepts_plaintext,
-        ));
-    }
-    credentials.secret = load_secret(settings, &exposed)?;
-    let config =
-        TcpConfig::default().frame_bytes_max(settings.node_config.command_bytes_max + FRAME_OVERHEAD_BYTES);
-    let mut transport = Tcp::from_incoming(id, members.to_vec(), merge(sources)).with_config(config);
-    if has_unix_peers || credentials.outer_tls.is_some() {
-        let allows_plaintext = settings.peer_tls.as_ref().is_some_and(|tls| tls.dials_plaintext);
-        transport =
-            transport.with_dialer(PeerDialer { tls: credentials.outer_tls.clone(), allows_plaintext });
-    }
-    let transport = credentials.secret.clone().into_iter().fold(transport, Tcp::with_secret);
-    Ok((credentials.built_in_tls.iter().fold(transport, Tcp::with_tls), credentials))
+/// The open peer ports, and the credentials that they require.
+pub struct PeerPorts {
+    /// The connections of each of `Settings::peer_ports`, before any TLS.
+    pub connections: Vec<Incoming>,
+    pub tls: Option<PeerTls>,
+    pub secret: Option<Secret>,
 }
 
-fn load_tls(settings: &PeerTlsSettings, needs_outer_tls: bool) -> Result<PeerCredentials, TransportError> {
+impl PeerPorts {
+    /// Opens the peer ports, and loads the credentials.
+    ///
+    /// # Errors
+    /// A message that names the port or the file.
+    pub async fn open(settings: &Settings) -> Result<Self, String> {
+        let tls = settings.peer_tls.as_ref().map(load_tls).transpose().map_err(|error| error.to_string())?;
+        let (mut connections, mut exposed) = (Vec::new(), Vec::new());
+        for port in &settings.peer_ports {
+            let listener = listen(&port.address, settings.reuses_ports).await?;
+            exposed.extend(Some(port).filter(|_| !listener.is_local));
+            connections.push(listener.incoming);
+        }
+        Ok(Self { connections, tls, secret: load_secret(settings, &exposed)? })
+    }
+
+    /// Returns the transport of the member `id`, which dials `members`.
+    ///
+    /// # Errors
+    /// If a certificate cannot be read.
+    pub fn transport(
+        self,
+        settings: &Settings,
+        id: NodeId,
+        members: &[(NodeId, String)],
+    ) -> Result<(Tcp, PeerCredentials), TransportError> {
+        let has_unix_peers = members.iter().any(|(_, address)| socket_path(address).is_some());
+        let needs_outer_tls = has_unix_peers || settings.peer_ports.iter().any(|port| port.accepts_plaintext);
+        let built_in_tls =
+            self.tls.as_ref().filter(|_| !needs_outer_tls).map_or(Ok(None), PeerTls::built_in)?;
+        let outer_tls = self.tls.filter(|_| built_in_tls.is_none()).inspect(PeerTls::warn_if_unusable);
+        let credentials = PeerCredentials { secret: self.secret, built_in_tls, outer_tls };
+        let sources = self.connections.into_iter().zip(&settings.peer_ports).map(|(incoming, port)| {
+            (incoming, credentials.outer_tls.clone().filter(|_| port.accepts_tls), port.accepts_plaintext)
+        });
+        let config = TcpConfig::default()
+            .frame_bytes_max(settings.node_config.command_bytes_max + FRAME_OVERHEAD_BYTES);
+        let mut transport =
+            Tcp::from_incoming(id, members.to_vec(), merge(sources.collect())).with_config(config);
+        if has_unix_peers || credentials.outer_tls.is_some() {
+            let allows_plaintext = settings.peer_tls.as_ref().is_some_and(|tls| tls.dials_plaintext);
+            transport =
+                transport.with_dialer(PeerDialer { tls: credentials.outer_tls.clone(), allows_plaintext });
+        }
+        let transport = credentials.secret.clone().into_iter().fold(transport, Tcp::with_secret);
+        Ok((credentials.built_in_tls.iter().fold(transport, Tcp::with_tls), credentials))
+    }
+}
+
+fn load_tls(settings: &PeerTlsSettings) -> Result<PeerTls, TransportError> {
     if let Some(content) = &settings.self_signed {
         self_signed::ensure(&settings.config.port, content).map_err(TransportError)?;
     }
-    let tls = PeerTls::new(settings.config.clone())?;
-    let built_in_tls = if needs_outer_tls { None } else { tls.built_in()? };
-    let outer_tls = Some(tls).filter(|_| built_in_tls.is_none()).inspect(PeerTls::warn_if_unusable);
-    Ok(PeerCredentials { secret: None, built_in_tls, outer_tls })
+    PeerTls::new(settings.config.clone())
 }
 
 /// Merges the connections of all ports. Each port has its TLS, and a flag that says whether it accepts plaintext.
 fn merge(mut ports: Vec<(Incoming, Option<PeerTls>, bool)>) -> Incoming {
-    // A single listener keeps its address, which the transport names in its messages.
     if let [(_, None, _)] = ports[..] {
         return ports.remove(0).0;
     }

@@ -5,6 +5,7 @@ mod buffered_stream;
 mod compaction;
 mod gate;
 mod http;
+mod identity;
 mod protocols;
 mod timekeeping;
 mod tls;

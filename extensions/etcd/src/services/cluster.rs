@@ -7,7 +7,7 @@ use quorate::{Error, NodeId, ReadLevel};
 use tonic::{Request, Response, Status, async_trait};
 
 use crate::grpc::status::{from_admin_error, from_node_error};
-use crate::member::{LOCAL, Member, member_id};
+use crate::member::{LOCAL, Member};
 use crate::state::{Announcement, Command};
 use crate::wire::cluster_server::Cluster;
 use crate::wire::{
@@ -29,7 +29,7 @@ impl Cluster for Member {
         let MemberAddRequest { peer_urls, is_learner } = request.into_inner();
         let address = peer_urls.first().and_then(|url| peer_address(url));
         let address = address.ok_or_else(|| Status::invalid_argument(INVALID_URLS))?;
-        let id = member_id(self.node().cluster().as_str(), &peer_urls);
+        let id = self.new_member_id(&peer_urls)?;
         let members = self.members().await?;
         if members.iter().any(|member| member.peer_urls.iter().any(|url| peer_urls.contains(url))) {
             return Err(Status::failed_precondition("etcdserver: Peer URLs already exists"));
@@ -40,7 +40,7 @@ impl Cluster for Member {
         // Announce first: a learner that is not recorded as awaiting its vote would never be promoted.
         let announcement = Announcement { peer_urls, awaits_vote: !is_learner, ..Announcement::default() };
         self.announce(id, Some(announcement)).await?;
-        if let Err(error) = self.node().add_learner(id, address.to_string()).await {
+        if let Err(error) = self.node().add_learner(id, address).await {
             if !error.may_have_happened() {
                 self.announce(id, None).await?;
             }
@@ -57,9 +57,13 @@ impl Cluster for Member {
     ) -> Result<Response<MemberRemoveResponse>, Status> {
         self.require_root(ReadLevel::Linearizable).await?;
         let id = self.existing_member(request.into_inner().id).await?;
-        self.node().remove(id).await.map_err(|error| from_admin_error(&error))?;
-        self.announce(id, None).await?;
-        let members = self.members().await?;
+        let members = if id == self.node().id() {
+            self.remove_self().await?
+        } else {
+            self.node().remove(id).await.map_err(|error| from_admin_error(&error))?;
+            self.announce(id, None).await?;
+            self.members().await?
+        };
         Ok(Response::new(MemberRemoveResponse { header: self.header_of_members(), members }))
     }
 
@@ -73,7 +77,7 @@ impl Cluster for Member {
         let address = peer_urls.first().and_then(|url| peer_address(url));
         let address = address.ok_or_else(|| Status::invalid_argument(INVALID_URLS))?;
         let id = self.existing_member(id).await?;
-        self.node().set_address(id, address.to_string()).await.map_err(|error| from_admin_error(&error))?;
+        self.node().set_address(id, address).await.map_err(|error| from_admin_error(&error))?;
         let announcement = self.read(LOCAL, move |state| state.members.get(&id).cloned()).await?;
         self.announce(id, Some(Announcement { peer_urls, ..announcement.unwrap_or_default() })).await?;
         let members = self.members().await?;
@@ -115,10 +119,13 @@ impl Cluster for Member {
 }
 
 /// Returns the address in a peer URL, or `None` if the URL is invalid.
-pub(crate) fn peer_address(url: &str) -> Option<Address> {
+pub(crate) fn peer_address(url: &str) -> Option<String> {
     let (scheme, address) = url.split_once("://")?;
+    if matches!(scheme, "unix" | "unixs") && !address.is_empty() {
+        return Some(format!("unix://{address}"));
+    }
     let is_known = ["http", "https"].iter().any(|known| scheme.eq_ignore_ascii_case(known));
-    Address::to_dial(address).ok().filter(|_| is_known)
+    Address::to_dial(address).ok().filter(|_| is_known).map(|address| address.to_string())
 }
 
 impl Member {
@@ -132,6 +139,20 @@ impl Member {
         self.execute(Command::Announce(member, announcement)).await
     }
 
+    /// Removes this member, and returns the remaining members. A removed member can neither read nor propose, so it does both first.
+    async fn remove_self(&self) -> Result<Vec<wire::Member>, Status> {
+        let (id, mut members) = (self.node().id(), self.members().await?);
+        let announcement = self.read(LOCAL, move |state| state.members.get(&id).cloned()).await?;
+        self.announce(id, None).await?;
+        if let Err(error) = self.node().remove(id).await {
+            // If this fails too, the member announces itself at its next start.
+            let _ = self.announce(id, announcement).await;
+            return Err(from_admin_error(&error));
+        }
+        members.retain(|member| member.id != id.0);
+        Ok(members)
+    }
+
     /// Returns `id` as a `NodeId`, or etcd's error if there is no such member.
     async fn existing_member(&self, id: u64) -> Result<NodeId, Status> {
         let members = self.node().members().await.map_err(|error| from_node_error(&error))?;
@@ -140,7 +161,7 @@ impl Member {
     }
 
     /// Returns the members according to the leader.
-    async fn members(&self) -> Result<Vec<wire::Member>, Status> {
+    pub(crate) async fn members(&self) -> Result<Vec<wire::Member>, Status> {
         let members = self.node().members().await.map_err(|error| from_node_error(&error))?;
         self.describe_members(&members).await
     }
@@ -164,10 +185,27 @@ impl Member {
         let known = self.read(ReadLevel::Linearizable, move |state| state.members.get(&id).cloned());
         let known = known.await?;
         announcement.awaits_vote = known.as_ref().is_some_and(|known| known.awaits_vote);
+        self.update_address_if_alone(&announcement.peer_urls).await?;
         if known.as_ref() != Some(&announcement) {
             self.announce(id, Some(announcement)).await?;
         }
         Ok(())
+    }
+
+    /// Replaces the recorded address of the only member, which may have been recovered on another machine. New members would dial the old
+    /// address.
+    async fn update_address_if_alone(&self, peer_urls: &[String]) -> Result<(), Status> {
+        let (id, membership) = (self.node().id(), self.status().borrow().membership.clone());
+        let Some(address) = peer_urls.first().and_then(|url| peer_address(url)) else { return Ok(()) };
+        if !membership.members().eq([id]) || membership.address(id).is_none_or(|recorded| recorded == address)
+        {
+            return Ok(());
+        }
+        match self.node().set_address(id, address).await {
+            // An engine with fixed members records no addresses, and nobody joins it.
+            Ok(()) | Err(Error::Refused { .. }) => Ok(()),
+            Err(error) => Err(from_admin_error(&error)),
+        }
     }
 
     /// On the leader, promotes the learners that were added as voters and have started.

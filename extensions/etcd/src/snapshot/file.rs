@@ -21,6 +21,7 @@ use super::{damaged, truncated};
 pub(super) const BACKUP_MAGIC: &[u8; 8] = b"QRMBACK\n";
 /// The cluster name for a file that records none.
 const UNNAMED: &str = "(etcd)";
+const WRONG_HASH: &str = "the SHA-256 at its end does not match";
 const BLOCK_BYTES: u64 = 512;
 const HASH_BYTES: u64 = 32;
 /// Buffer size for hashing the file.
@@ -33,7 +34,19 @@ const READ_BYTES: u64 = 256 << 10;
 ///
 /// # Errors
 /// I/O errors of `file` and `out`, or [`InvalidData`](io::ErrorKind::InvalidData) with cause and remedy if the file is damaged or no snapshot.
-pub fn snapshot_to_backup(mut file: impl Read + Seek, out: &mut dyn Write) -> io::Result<Vec<String>> {
+pub fn snapshot_to_backup(file: impl Read + Seek, out: &mut dyn Write) -> io::Result<Vec<String>> {
+    convert(file, out, true)
+}
+
+/// Converts a snapshot file like [`snapshot_to_backup`], but only warns if the hash at its end does not match.
+///
+/// # Errors
+/// As for [`snapshot_to_backup`].
+pub fn snapshot_to_backup_unverified(file: impl Read + Seek, out: &mut dyn Write) -> io::Result<Vec<String>> {
+    convert(file, out, false)
+}
+
+fn convert(mut file: impl Read + Seek, out: &mut dyn Write, verifies: bool) -> io::Result<Vec<String>> {
     let file_bytes = file.seek(SeekFrom::End(0))?;
     let has_hash = file_bytes % BLOCK_BYTES == HASH_BYTES;
     let content_bytes = if has_hash { file_bytes - HASH_BYTES } else { file_bytes };
@@ -51,9 +64,15 @@ pub fn snapshot_to_backup(mut file: impl Read + Seek, out: &mut dyn Write) -> io
     if content_bytes % BLOCK_BYTES != 0 {
         return Err(truncated());
     }
-    let hash = hash(&mut file, content_bytes, has_hash)?;
+    let (hash, matches) = hash(&mut file, content_bytes, has_hash)?;
+    if verifies && !matches {
+        return Err(damaged(WRONG_HASH));
+    }
     let Imported { state, cluster, mut warnings } =
         Imported::read(Reader::open(file, content_bytes)?, &hash)?;
+    if !matches {
+        warnings.push(format!("{WRONG_HASH}, so keys and values may be damaged"));
+    }
     if !has_hash {
         let warning = "it has no hash, so damage to keys and values goes unnoticed; a copy from a data directory lacks what \
                     etcd had only in its log";
@@ -64,8 +83,8 @@ pub fn snapshot_to_backup(mut file: impl Read + Seek, out: &mut dyn Write) -> io
     Ok(warnings)
 }
 
-/// Returns the SHA-256 of the first `bytes` of the file. If `has_hash` is true, verifies it against the hash that follows.
-fn hash(file: &mut (impl Read + Seek), bytes: u64, has_hash: bool) -> io::Result<[u8; 32]> {
+/// Returns the SHA-256 of the first `bytes` of the file, and whether it equals the hash that follows, if there is a hash.
+fn hash(file: &mut (impl Read + Seek), bytes: u64, has_hash: bool) -> io::Result<([u8; 32], bool)> {
     let (mut hash, mut buffer, mut left) = (Sha256::new(), vec![0; bytes.min(READ_BYTES) as usize], bytes);
     file.rewind()?;
     while left > 0 {
@@ -79,7 +98,7 @@ fn hash(file: &mut (impl Read + Seek), bytes: u64, has_hash: bool) -> io::Result
     if has_hash {
         file.read_exact(&mut expected)?;
     }
-    if expected == hash { Ok(hash) } else { Err(damaged("the SHA-256 at its end does not match")) }
+    Ok((hash, expected == hash))
 }
 
 /// Copies the backup out of a file in the legacy format. The backup has its own checksums.

@@ -6,6 +6,7 @@
 //! ```
 
 mod bolt;
+mod bump;
 mod export;
 mod file;
 mod import;
@@ -17,7 +18,7 @@ mod tests;
 use std::fmt::Display;
 use std::io;
 
-pub use file::snapshot_to_backup;
+pub use file::{snapshot_to_backup, snapshot_to_backup_unverified};
 pub(crate) use stream::stream_snapshot;
 
 fn damaged(cause: impl Display) -> io::Error {

@@ -30,7 +30,7 @@ pub(super) const AUTH_ENABLED: &[u8] = b"authEnabled";
 pub(super) const AUTH_REVISION: &[u8] = b"authRevision";
 
 pub(super) const CLUSTER: &str = "cluster";
-/// Key in [`CLUSTER`] for the cluster's name, which a restore must not reuse. etcd ignores this key.
+/// Key in [`CLUSTER`] for the cluster's name, from which a restore derives another name. etcd ignores this key.
 pub(super) const CLUSTER_NAME: &[u8] = b"quorateCluster";
 
 /// The position of a change in the history. Encoded as `revision: i64  '_'  sub_revision: i64`, big-endian, plus `t` for a tombstone.

@@ -1,16 +1,22 @@
 //! Streams a snapshot at the client's pace. A stalled client occupies no thread.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
+use coordination::Store;
 use futures::{Stream, stream};
 use quorate::ReadLevel;
+use quorate::machine::Index;
 use sha2::{Digest, Sha256};
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
 use super::bolt::Writer;
 use super::export::Database;
-use crate::grpc::status::{from_account_refusal, too_many_requests};
-use crate::member::Member;
+use crate::accounts::Accounts;
+use crate::grpc::status::{from_account_refusal, no_leader, too_many_requests};
+use crate::member::availability::Availability;
+use crate::member::{LOCAL, Member};
 use crate::state::State;
 use crate::wire::SnapshotResponse;
 
@@ -33,12 +39,11 @@ struct SnapshotStream {
     _permit: OwnedSemaphorePermit,
 }
 
-/// Returns the messages of a linearizable snapshot. Requires the role `root`.
+/// Returns the messages of a snapshot. Requires the role `root`.
 pub(crate) async fn stream_snapshot(
     member: Member,
 ) -> Result<impl Stream<Item = Result<SnapshotResponse, Status>> + Send, Status> {
-    let read = |state: &State| (state.store.clone(), state.accounts.clone());
-    let (store, accounts) = member.read(ReadLevel::Linearizable, read).await?;
+    let (store, accounts) = read_state(&member).await?;
     accounts.check_root(member.caller()).map_err(from_account_refusal)?;
     let owner = member.clone();
     let prepare = move || {
@@ -50,6 +55,34 @@ pub(crate) async fn stream_snapshot(
     let (remaining_bytes, writing) = (writer.file_bytes(), Some((writer, Sha256::new())));
     let state = SnapshotStream { member, writing, unsent: Bytes::new(), remaining_bytes, _permit: permit };
     Ok(stream::try_unfold(state, SnapshotStream::next))
+}
+
+/// Reads the state linearizably. Without a majority, returns the state after the last entry of this member's log.
+async fn read_state(member: &Member) -> Result<(Store, Arc<Accounts>), Status> {
+    let read = |state: &State| (state.store.clone(), state.accounts.clone());
+    let is_leaderless = *member.availability().borrow() == Availability::Leaderless;
+    let linearizable =
+        if is_leaderless { Err(no_leader()) } else { member.read(ReadLevel::Linearizable, read).await };
+    let status = member.status().borrow().clone();
+    let (applied, last) = (status.applied, status.last);
+    // The empty state of a member without entries would look like a valid backup.
+    if linearizable.is_ok() || last == Index::ZERO {
+        return linearizable;
+    }
+    member.require_root(LOCAL).await?;
+    let state = match member.log_replay().get().cloned() {
+        _ if applied >= last => member.read(LOCAL, read).await?,
+        None => return linearizable,
+        Some(replay) => read(&member.scan_pool().run(move || replay()).await?.map_err(|cause| {
+            Status::failed_precondition(format!(
+                "no majority responds, and this member's log cannot be read: {cause}"
+            ))
+        })?),
+    };
+    tracing::warn!(
+        "no majority responds, so a snapshot has this member's entries up to {last}, and may lack later writes"
+    );
+    Ok(state)
 }
 
 impl SnapshotStream {

@@ -3,8 +3,10 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
 mod deployments;
+mod joining;
 mod logs;
 mod processes;
+mod recovery;
 mod snapshots;
 
 use quorate_etcd::wire::watch_request::RequestUnion;

@@ -1,16 +1,18 @@
 //! [`Cluster`]: runs members as processes, and sends requests to them.
 
 use std::collections::HashMap;
+use std::fs::File;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use prost::Message;
 use quorate_etcd::wire::{
     AuthEnableRequest, AuthEnableResponse, AuthUserAddRequest, AuthUserAddResponse, AuthUserGrantRoleRequest,
-    AuthUserGrantRoleResponse, AuthenticateRequest, AuthenticateResponse, KeyValue, PutRequest, PutResponse,
-    RangeRequest, RangeResponse, SnapshotRequest, SnapshotResponse, WatchRequest, WatchResponse,
+    AuthUserGrantRoleResponse, AuthenticateRequest, AuthenticateResponse, KeyValue, MemberAddRequest,
+    MemberAddResponse, MemberListRequest, MemberListResponse, PutRequest, PutResponse, RangeRequest,
+    RangeResponse, SnapshotRequest, SnapshotResponse, WatchRequest, WatchResponse,
 };
 use tempfile::TempDir;
 use tests::ports::free_ports;
@@ -45,6 +47,8 @@ pub(crate) struct Cluster {
     pub(crate) certificates: Option<[Vec<u8>; 3]>,
     /// The members' `--initial-cluster-token`.
     pub(crate) name: &'static str,
+    /// Further flags for members that are started or restored from now on.
+    pub(crate) flags: Vec<&'static str>,
 }
 
 impl Cluster {
@@ -70,6 +74,7 @@ impl Cluster {
             secret: "a secret that all members of the test share",
             certificates: None,
             name: "etcd-cluster",
+            flags: Vec::new(),
         }
     }
 
@@ -86,6 +91,69 @@ impl Cluster {
         self.members.insert(id, Process::start(self.add_flags(&mut Command::new(PROGRAM), id, state)));
     }
 
+    /// Starts a member, and waits until it has logged `text`.
+    pub(crate) async fn spawn_until_logged(&mut self, id: usize, state: &str, text: &str) {
+        let (log, mut command) = (self.directory.path().join(format!("n{id}.log")), Command::new(PROGRAM));
+        self.add_flags(&mut command, id, state).env_remove("RUST_LOG").stderr(File::create(&log).unwrap());
+        self.members.insert(id, Process::start(&mut command));
+        let begin = Instant::now();
+        loop {
+            let logged = std::fs::read_to_string(&log).unwrap();
+            if logged.contains(text) {
+                return;
+            }
+            assert!(begin.elapsed() < TIMEOUT, "member {id} has not logged {text:?}: {logged}");
+            sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    /// Waits until a member exits, and returns its exit code.
+    pub(crate) async fn exit_code(&mut self, id: usize) -> Option<i32> {
+        let (mut member, begin) = (self.members.remove(&id).unwrap(), Instant::now());
+        loop {
+            if let Some(status) = member.0.try_wait().unwrap() {
+                return status.code();
+            }
+            assert!(begin.elapsed() < TIMEOUT, "member {id} still runs");
+            sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    /// Returns a member's data directory.
+    pub(crate) fn data(&self, id: usize) -> PathBuf {
+        self.directory.path().join(format!("n{id}"))
+    }
+
+    /// Returns the linearizable member list of a member.
+    pub(crate) async fn list(&self, id: usize) -> MemberListResponse {
+        self.call(id, "Cluster/MemberList", MemberListRequest { linearizable: true }).await.unwrap()
+    }
+
+    /// Returns the cluster ID and the member ID that a member reports.
+    pub(crate) async fn identity(&self, id: usize) -> (u64, u64) {
+        let header = self.list(id).await.header.unwrap();
+        (header.cluster_id, header.member_id)
+    }
+
+    /// Asks the member `at` to add the member `id`, and returns the new member ID.
+    pub(crate) async fn add(&self, at: usize, id: usize) -> u64 {
+        let add = MemberAddRequest { peer_urls: vec![self.peer_url(id)], is_learner: false };
+        self.call::<_, MemberAddResponse>(at, "Cluster/MemberAdd", add).await.unwrap().member.unwrap().id
+    }
+
+    /// Waits until the member `at` lists `count` members, all of them voters.
+    pub(crate) async fn wait_for_voters(&self, at: usize, count: usize) {
+        let begin = Instant::now();
+        loop {
+            let members = self.list(at).await.members;
+            if members.len() == count && members.iter().all(|member| !member.is_learner) {
+                return;
+            }
+            assert!(begin.elapsed() < TIMEOUT, "{members:?}");
+            sleep(Duration::from_millis(50)).await;
+        }
+    }
+
     /// Runs `restore` for a member. On failure, returns the program's standard error.
     pub(crate) fn restore(&self, id: usize, file: &Path) -> Result<(), String> {
         let ended =
@@ -96,7 +164,7 @@ impl Cluster {
     fn add_flags<'a>(&self, command: &'a mut Command, id: usize, state: &str) -> &'a mut Command {
         let listed = (1..=id.max(3)).map(|id| format!("n{id}={}", self.peer_url(id)));
         command.arg("--name").arg(format!("n{id}"));
-        command.arg("--data-dir").arg(self.directory.path().join(format!("n{id}")));
+        command.arg("--data-dir").arg(self.data(id));
         command.arg(format!("--engine={}", self.engine));
         command.arg(format!("--listen-client-urls={}", self.client_url(id)));
         command.arg(format!("--listen-metrics-urls=http://127.0.0.1:{}", self.metrics_ports[id - 1]));
@@ -113,7 +181,7 @@ impl Cluster {
             std::fs::write(&file, content).unwrap();
             command.arg(format!("--{flag}")).arg(file).arg("--peer-client-cert-auth=true");
         }
-        command.stdin(Stdio::null())
+        command.args(&self.flags).stdin(Stdio::null())
     }
 
     /// Starts a member and waits until it serves reads.
@@ -124,7 +192,7 @@ impl Cluster {
 
     /// Returns the modes of a member's data directory, its `origin.json`, its log directory and a log file.
     pub(crate) fn modes(&self, id: usize) -> [u32; 4] {
-        let data = self.directory.path().join(format!("n{id}"));
+        let data = self.data(id);
         ["", "origin.json", "log", "log/IDENTITY"]
             .map(|name| data.join(name).metadata().unwrap().permissions().mode() & 0o777)
     }

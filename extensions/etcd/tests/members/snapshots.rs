@@ -50,8 +50,9 @@ async fn restore_on_any_engine_keeps_history_leases_and_users() {
     let mut token_of_last_copy = old.token.clone();
     for engine in ["raft", "multi-paxos", "paxos"] {
         let mut new = Cluster::new(engine);
-        assert!(new.restore(1, &file).unwrap_err().contains("another --initial-cluster-token"));
-        new.name = "restored";
+        if engine != "raft" {
+            new.name = "restored";
+        }
         for id in 1..=3 {
             new.restore(id, &file).unwrap();
             new.spawn(id, "new");
@@ -87,5 +88,55 @@ fn restore_invalid_file_fails_and_leaves_no_directory() {
     for _ in 0..2 {
         let error = cluster.restore(1, &file).unwrap_err();
         assert!(error.contains("notes.txt: it is no snapshot of etcd or quorate-etcd; give"), "{error}");
+        assert!(!cluster.data(1).exists());
     }
+}
+
+#[tokio::test]
+async fn snapshot_without_majority_restores_with_same_token_and_bump() {
+    let mut cluster = Cluster::start("raft").await;
+    let (compacted, revision) = (cluster.put(1, "a".to_owned()).await, cluster.put(1, "a".to_owned()).await);
+    let (old_cluster, _) = cluster.identity(1).await;
+    // After its restart, member 1 does not know that the last writes are committed.
+    (1..=3).for_each(|id| cluster.kill(id));
+    cluster.spawn(1, "new");
+    cluster.metrics(1).await;
+    let directory = TempDir::new().unwrap();
+    let file = directory.path().join("backup.db");
+    let mut snapshot = cluster.snapshot(1).await.unwrap();
+    *snapshot.last_mut().unwrap() ^= 1;
+    fs::write(&file, snapshot).unwrap();
+    cluster.kill(1);
+
+    assert!(cluster.restore(1, &file).unwrap_err().contains("is not empty"));
+    for id in 1..=2 {
+        fs::remove_dir_all(cluster.data(id)).unwrap();
+        fs::create_dir_all(cluster.data(id).join("lost+found")).unwrap();
+    }
+    assert!(cluster.restore(1, &file).unwrap_err().contains("SHA-256"));
+    assert_eq!(fs::read_dir(cluster.data(1)).unwrap().count(), 1, "only lost+found is left");
+    cluster.flags = vec!["--skip-hash-check", "--bump-revision=1000", "--mark-compacted"];
+    (1..=2).for_each(|id| cluster.restore(id, &file).unwrap());
+    let restore_flags = std::mem::take(&mut cluster.flags);
+    (1..=2).for_each(|id| cluster.spawn(id, "new"));
+    // Member 3 still has the old data, the same token and the same address.
+    cluster.spawn_until_logged(3, "new", "belongs to the cluster").await;
+    cluster.kill(3);
+    fs::remove_dir_all(cluster.data(3)).unwrap();
+    cluster.flags = restore_flags;
+    cluster.restore(3, &file).unwrap();
+    cluster.flags.clear();
+    cluster.start_member(3, "new").await;
+
+    assert_eq!(cluster.value(3, "a".to_owned()).await.unwrap().mod_revision, revision);
+    for gone in [compacted, revision + 999] {
+        let refused = cluster.call::<_, RangeResponse>(2, "KV/Range", everything_at(gone)).await.unwrap_err();
+        assert!(refused.message().contains("compacted"), "{refused}");
+    }
+    assert_eq!(cluster.put(2, "b".to_owned()).await, revision + 1001);
+    let added = cluster.add(1, 4).await;
+    cluster.start_member(4, "existing").await;
+    let (new_cluster, _) = cluster.identity(1).await;
+    assert_ne!(new_cluster, old_cluster);
+    assert_eq!(cluster.identity(4).await, (new_cluster, added));
 }

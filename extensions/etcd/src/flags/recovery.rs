@@ -1,0 +1,152 @@
+//! The flags of recovery: [`RecoveryFlags`] for a start, and [`RestoreFlags`] for the command `restore`.
+
+use super::{Flags, is_off, is_on, table};
+
+/// Flags of `etcdutl` and `etcdctl` that take a value, and do not affect a restore.
+const IGNORED_BY_RESTORE: &[&str] =
+    &["initial-memory-map-size", "write-out", "w", "endpoints", "cacert", "cert", "key", "user", "password"];
+
+/// The flags that permit a start on a data directory that needs recovery.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct RecoveryFlags {
+    pub forces_new_cluster: bool,
+    pub accepts_moved_data: bool,
+    pub rejoins_if_damaged: bool,
+}
+
+impl RecoveryFlags {
+    pub(super) fn from_flags(flags: &Flags) -> Self {
+        Self {
+            forces_new_cluster: flags.is_on("force-new-cluster"),
+            accepts_moved_data: flags.is_on("accept-moved-data"),
+            rejoins_if_damaged: flags.is_on("rejoin-if-damaged"),
+        }
+    }
+}
+
+/// The flags that only `restore` has.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct RestoreFlags {
+    pub skips_hash_check: bool,
+    /// The number that is added to the revision. If it is not 0, all earlier revisions are compacted.
+    pub revision_bump: u64,
+}
+
+impl RestoreFlags {
+    /// Takes these flags out of the arguments of `restore` or `snapshot restore`, where the file may stand anywhere. Returns them, and the
+    /// other arguments as `restore FILE FLAG...`. The arguments of other commands are returned unchanged.
+    ///
+    /// # Errors
+    /// A message that names the flag and the remedy.
+    pub fn extract(arguments: impl IntoIterator<Item = String>) -> Result<(Self, Vec<String>), String> {
+        let (arguments, mut flags) = (arguments.into_iter().collect::<Vec<_>>(), Self::default());
+        let mut words = match &arguments[..] {
+            [first, rest @ ..] if first == "restore" => rest.iter(),
+            [first, second, rest @ ..] if first == "snapshot" && second == "restore" => rest.iter(),
+            [first, ..] if first == "snapshot" => {
+                return Err(
+                    "only `snapshot restore` is supported; use etcdctl or etcdutl for the other commands"
+                        .to_owned(),
+                );
+            }
+            _ => return Ok((flags, arguments)),
+        };
+        let (mut files, mut others, mut marks_compacted) = (Vec::new(), Vec::new(), false);
+        while let Some(word) = words.next() {
+            let Some(flag) = word.strip_prefix("--").or_else(|| word.strip_prefix('-')) else {
+                files.push(word.clone());
+                continue;
+            };
+            let (name, given) =
+                flag.split_once('=').map_or((flag, None), |(name, value)| (name, Some(value)));
+            let mut value = || {
+                let value = given.or_else(|| words.next().map(String::as_str));
+                value.ok_or_else(|| format!("--{name} needs a value: --{name}=VALUE"))
+            };
+            match name {
+                "help" | "h" => return Ok((flags, vec![word.clone()])),
+                "skip-hash-check" => flags.skips_hash_check = switch(name, given)?,
+                "mark-compacted" => marks_compacted = switch(name, given)?,
+                "bump-revision" => {
+                    let value = value()?;
+                    let invalid = |_| format!("--bump-revision={value}: write a number, such as 1000000000");
+                    flags.revision_bump = value.trim().parse().map_err(invalid)?;
+                }
+                _ if IGNORED_BY_RESTORE.contains(&name) => value().map(drop)?,
+                _ if table::find(name).is_some_and(|entry| !entry.is_switch) => {
+                    others.push(format!("--{name}={}", value()?));
+                }
+                _ => others.push(word.clone()),
+            }
+        }
+        if marks_compacted != (flags.revision_bump > 0) {
+            return Err("give both --bump-revision and --mark-compacted, or neither".to_owned());
+        }
+        if files.is_empty() {
+            return Err("restore needs a file: restore FILE --name=...".to_owned());
+        }
+        // Further words come last, so that an unknown flag is reported before its value.
+        let further = files.split_off(1);
+        Ok((flags, [vec!["restore".to_owned()], files, others, further].concat()))
+    }
+}
+
+fn switch(name: &str, value: Option<&str>) -> Result<bool, String> {
+    match value {
+        Some(value) if !is_on(value) && !is_off(value) => {
+            Err(format!("--{name} is {value:?}: write true or false"))
+        }
+        value => Ok(value.is_none_or(is_on)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn extract(line: &str) -> Result<(bool, u64, String), String> {
+        let (flags, rest) = RestoreFlags::extract(line.split(' ').map(str::to_owned))?;
+        Ok((flags.skips_hash_check, flags.revision_bump, rest.join(" ")))
+    }
+
+    #[test]
+    fn restore_in_any_spelling_is_normalized() {
+        for (line, skips, bump) in [
+            ("restore a.db --name n1", false, 0),
+            ("snapshot restore --name n1 --skip-hash-check a.db", true, 0),
+            ("snapshot restore --endpoints b:1 a.db --skip-hash-check=false -name=n1 -w json", false, 0),
+            (
+                "restore --bump-revision 5 --mark-compacted a.db --name=n1 --initial-memory-map-size=1",
+                false,
+                5,
+            ),
+        ] {
+            assert_eq!(extract(line), Ok((skips, bump, "restore a.db --name=n1".to_owned())), "{line}");
+        }
+        assert_eq!(extract("--name restore"), Ok((false, 0, "--name restore".to_owned())));
+    }
+
+    #[test]
+    fn invalid_restore_error_names_remedy() {
+        for (line, expected) in [
+            ("restore --name n1", "restore needs a file"),
+            ("restore a.db --bump-revision=5", "give both"),
+            ("restore a.db --mark-compacted", "give both"),
+            ("restore a.db --bump-revision=-1", "write a number"),
+            ("restore a.db --bump-revision", "needs a value"),
+            ("restore a.db --skip-hash-check=no", "write true or false"),
+            ("snapshot status a.db", "use etcdctl or etcdutl"),
+        ] {
+            assert!(extract(line).unwrap_err().contains(expected), "{line}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn restore_arbitrary_arguments_never_panics(line in "((--?)?(name|bump-revision|w|\\PC{0,5})=?\\PC{0,5} ){0,5}") {
+            let _ = extract(&format!("restore {line}"));
+        }
+    }
+}

@@ -1,0 +1,243 @@
+//! [`DataDirectory`]: the files of a member, and their atomic replacement.
+//!
+//! | name | content |
+//! |---|---|
+//! | `origin.json` | the [`Origin`] |
+//! | `log` | the log and its snapshots |
+//! | `log.new` | the log of a recovered cluster, while it is written |
+//! | `origin.new` | the origin of that cluster. It commits the recovery: from then on, each start completes the replacement |
+//! | `log.old` | the log that was replaced last; never read again |
+//! | `log.replay` | a copy of the log, during a snapshot without a majority |
+//! | `restoring` | the snapshot during a restore. It is removed last, so it shows that the restore is incomplete |
+//!
+//! With `--wal-dir`, the logs are in that directory.
+
+use std::fmt::Display;
+use std::fs::{self, DirBuilder, File, TryLockError};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use quorate::storage::StoppedLog;
+
+use super::origin::Origin;
+
+const ORIGIN: &str = "origin.json";
+const NEW_ORIGIN: &str = "origin.new";
+/// An origin while it is written.
+const PARTIAL_ORIGIN: &str = "origin.tmp";
+const NEW_LOG: &str = "log.new";
+const OLD_LOG: &str = "log.old";
+const RESTORING: &str = "restoring";
+
+/// A data directory that this process has locked.
+pub struct DataDirectory {
+    path: PathBuf,
+    log: PathBuf,
+    /// Holds the lock.
+    handle: File,
+}
+
+impl DataDirectory {
+    /// Locks the directory of the member whose log is at `log`. Creates it and its parents with mode 0700 if they are missing.
+    ///
+    /// # Errors
+    /// If the directory cannot be created, or another process uses it.
+    pub fn open(path: &Path, log: &Path) -> Result<Self, String> {
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
+        let handle = created.and_then(|()| File::open(path)).map_err(at(path))?;
+        // Some file systems cannot lock a directory. The log has a lock of its own.
+        if let Err(TryLockError::WouldBlock) = handle.try_lock() {
+            let path = path.display();
+            return Err(format!(
+                "{path} is in use by another process; stop it, or choose another --data-dir"
+            ));
+        }
+        Ok(Self { path: path.to_owned(), log: log.to_owned(), handle })
+    }
+
+    /// Opens the directory for a start, and completes or discards an interrupted recovery.
+    pub(super) fn open_for_member(path: &Path, log: &Path) -> Result<Self, String> {
+        let (directory, shown) = (Self::open(path, log)?, path.display());
+        if path.join("member").exists() {
+            return Err(format!(
+                "{shown} holds the data of etcd itself, which has another format; choose another --data-dir, and fill it with \
+                 `quorate-etcd restore {shown}/member/snap/db`"
+            ));
+        }
+        if directory.restoring().exists() {
+            return Err(format!(
+                "a restore into {shown} was interrupted; empty the directory, and restore again"
+            ));
+        }
+        directory.settle_recovery().map_err(at(path))?;
+        Ok(directory)
+    }
+
+    pub fn log(&self) -> PathBuf {
+        self.log.clone()
+    }
+
+    pub fn new_log(&self) -> PathBuf {
+        self.log.with_file_name(NEW_LOG)
+    }
+
+    pub(super) fn old_log(&self) -> PathBuf {
+        self.log.with_file_name(OLD_LOG)
+    }
+
+    pub fn restoring(&self) -> PathBuf {
+        self.path.join(RESTORING)
+    }
+
+    pub(super) fn has_log(&self) -> bool {
+        StoppedLog::locate(&self.log()).is_some()
+    }
+
+    /// Returns whether the log was copied or moved since the member last wrote to it.
+    pub(super) fn is_copy(&self) -> bool {
+        StoppedLog::open(self.log()).is_ok_and(|log| log.is_copy())
+    }
+
+    /// Returns the saved origin, or `None` before the first start.
+    pub(super) fn load_origin(&self) -> Result<Option<Origin>, String> {
+        let file = self.path.join(ORIGIN);
+        match fs::read(&file) {
+            // An interrupted first start of version 0.1.1 leaves an empty file.
+            Ok(text) if text.is_empty() => Ok(None),
+            Ok(text) => serde_json::from_slice(&text).map(Some).map_err(at(&file)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(at(&file)(error)),
+        }
+    }
+
+    /// Replaces the saved origin atomically and durably.
+    ///
+    /// # Errors
+    /// If the directory cannot be written.
+    pub fn save_origin(&self, origin: &Origin) -> Result<(), String> {
+        self.write_origin(ORIGIN, origin).map_err(at(&self.path))
+    }
+
+    /// Replaces the log by [`new_log`](Self::new_log), and the origin by `origin`. A crash replaces both or neither.
+    pub(super) fn commit_recovery(&self, origin: &Origin) -> Result<(), String> {
+        self.write_origin(NEW_ORIGIN, origin).and_then(|()| self.settle_recovery()).map_err(at(&self.path))
+    }
+
+    /// Renames the log to [`old_log`](Self::old_log), if there is a log.
+    pub(super) fn set_log_aside(&self) -> Result<(), String> {
+        self.rename_log().map_err(at(&self.path))
+    }
+
+    /// Makes the names in the directory durable.
+    ///
+    /// # Errors
+    /// If the directory cannot be synced.
+    pub fn sync(&self) -> Result<(), String> {
+        self.handle.sync_all().map_err(at(&self.path))
+    }
+
+    /// Removes the files of a failed restore. If a file remains, so does the mark of an incomplete restore.
+    pub fn discard_restore(&self) {
+        let files = [
+            self.path.join(ORIGIN),
+            self.path.join(PARTIAL_ORIGIN),
+            self.new_log(),
+            self.log(),
+            self.restoring(),
+        ];
+        let _ = files.iter().try_for_each(|path| remove(path));
+    }
+
+    /// Completes a committed recovery, or removes the log of an uncommitted recovery. Each step can be repeated after a crash.
+    fn settle_recovery(&self) -> io::Result<()> {
+        if !self.path.join(NEW_ORIGIN).try_exists()? {
+            return remove(&self.new_log());
+        }
+        // A missing disk of `--wal-dir` must not look like a completed rename.
+        if !self.log.try_exists()? || self.new_log().try_exists()? {
+            self.rename_log()?;
+            rename(&self.new_log(), &self.log)?;
+        }
+        rename(&self.path.join(NEW_ORIGIN), &self.path.join(ORIGIN))
+    }
+
+    fn rename_log(&self) -> io::Result<()> {
+        if !self.log().try_exists()? {
+            return Ok(());
+        }
+        remove(&self.old_log())?;
+        rename(&self.log, &self.old_log())
+    }
+
+    fn write_origin(&self, name: &str, origin: &Origin) -> io::Result<()> {
+        let partial = self.path.join(PARTIAL_ORIGIN);
+        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&partial)?;
+        file.write_all(&serde_json::to_vec_pretty(origin)?)?;
+        file.sync_all()?;
+        rename(&partial, &self.path.join(name))
+    }
+}
+
+/// Renames a file or a directory durably, within its directory.
+fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)?;
+    to.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
+}
+
+/// Removes a file or a directory, if it exists.
+fn remove(path: &Path) -> io::Result<()> {
+    match path.symlink_metadata() {
+        Ok(metadata) if metadata.is_dir() => fs::remove_dir_all(path),
+        Ok(_) => fs::remove_file(path),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns a function that prefixes an error with `path`.
+fn at<E: Display>(path: &Path) -> impl Fn(E) -> String {
+    move |error| format!("{}: {error}", path.display())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LOG: &str = "log";
+
+    #[test]
+    fn recovery_interrupted_at_any_step_keeps_log_and_origin_together() {
+        // The files after each step, with the cluster that each belongs to; and the cluster of the next start.
+        for (files, expected) in [
+            (&[(ORIGIN, "old"), (LOG, "old"), (NEW_LOG, "new"), (PARTIAL_ORIGIN, "new")][..], "old"),
+            (
+                &[(ORIGIN, "old"), (LOG, "old"), (NEW_LOG, "new"), (NEW_ORIGIN, "new"), (OLD_LOG, "older")],
+                "new",
+            ),
+            (&[(ORIGIN, "old"), (OLD_LOG, "old"), (NEW_LOG, "new"), (NEW_ORIGIN, "new")], "new"),
+            (&[(ORIGIN, "old"), (OLD_LOG, "old"), (LOG, "new"), (NEW_ORIGIN, "new")], "new"),
+        ] {
+            let root = tempfile::tempdir().unwrap();
+            for (name, cluster) in files {
+                fs::write(root.path().join(name), cluster).unwrap();
+            }
+            drop(DataDirectory::open_for_member(root.path(), &root.path().join(LOG)).unwrap());
+            let read = |name| fs::read_to_string(root.path().join(name)).ok();
+            assert_eq!([read(ORIGIN), read(LOG)], [expected; 2].map(|it| Some(it.to_owned())), "{files:?}");
+            assert_eq!([read(NEW_ORIGIN), read(NEW_LOG)], [None, None], "{files:?}");
+            assert_eq!(read(OLD_LOG).as_deref(), (expected == "new").then_some("old"), "{files:?}");
+        }
+    }
+
+    #[test]
+    fn directory_in_use_or_partly_restored_is_refused() {
+        let root = tempfile::tempdir().unwrap();
+        let refusal = || DataDirectory::open_for_member(root.path(), &root.path().join(LOG)).err().unwrap();
+        let first = DataDirectory::open(root.path(), &root.path().join(LOG)).unwrap();
+        assert!(refusal().contains("is in use by another process"));
+        fs::write(first.restoring(), "").unwrap();
+        drop(first);
+        assert!(refusal().contains("was interrupted"));
+    }
+}

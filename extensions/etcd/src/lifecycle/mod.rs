@@ -1,0 +1,160 @@
+//! The life of a member: it bootstraps or joins a cluster, restarts, recovers after a lost majority, and exits once it is removed.
+//!
+//! ```text
+//! DataDirectory ─► force_new_cluster ─► join ─► Origin ─► node ─► monitor
+//!                                        └── roster ◄── peer_port ◄──┘ of the other members
+//! ```
+
+mod directory;
+mod force_new_cluster;
+mod join;
+mod log_replay;
+mod monitor;
+mod origin;
+mod peer_port;
+mod roster;
+
+use credentials::{Incoming, Secret};
+use quorate::config::{FileLogConfig, RecoveryMode};
+use quorate::storage::StorageError;
+use quorate::{FileLog, MultiPaxos, Node, Paxos, Raft, StartError, Tcp};
+use quorate_etcd::{PeerTls, Server, State};
+
+pub use self::directory::DataDirectory;
+use self::log_replay::LogReplay;
+use self::monitor::Monitor;
+pub use self::origin::Origin;
+use self::roster::RosterProtocol;
+use crate::flags::{EngineChoice, Settings};
+use crate::wal_directory;
+
+/// A member that knows its identity, and has locked its data directory.
+pub struct Lifecycle {
+    settings: Settings,
+    directory: DataDirectory,
+    origin: Origin,
+    protocol: RosterProtocol,
+    /// The connections of each peer port that ask for the roster.
+    roster_queries: Vec<Incoming>,
+}
+
+impl Lifecycle {
+    /// Prepares the data directory, and determines the member's identity. A new member of an existing cluster waits until its peers list it.
+    ///
+    /// # Errors
+    /// A message with the cause and the remedy.
+    pub async fn prepare(
+        settings: &Settings,
+        tls: Option<PeerTls>,
+        secret: Option<Secret>,
+    ) -> Result<Self, String> {
+        let directory = DataDirectory::open_for_member(&settings.data, &settings.log)?;
+        wal_directory::check(&settings.data, &settings.log)?;
+        let protocol = RosterProtocol {
+            tls,
+            secret,
+            dials_plaintext: settings.peer_tls.as_ref().is_none_or(|tls| tls.dials_plaintext),
+        };
+        let saved = directory.load_origin()?;
+        let mut origin = match saved.clone() {
+            Some(saved) if !join::is_unfinished(&saved, &directory).await => saved,
+            None if !settings.origin.joins => Origin::from_flags(settings),
+            unfinished => join::learn_origin(settings, unfinished, &directory, &protocol).await?,
+        };
+        if settings.recovery.forces_new_cluster {
+            origin = force_new_cluster::run(origin, &directory).await?;
+        } else {
+            origin.was_forced = false;
+        }
+        // The only member may have been restored or recovered on another machine.
+        if let [(_, address)] = &mut origin.members[..] {
+            *address = Origin::from_flags(settings).own_address();
+        }
+        if saved.as_ref() != Some(&origin) {
+            directory.save_origin(&origin)?;
+        }
+        Ok(Self { settings: settings.clone(), directory, origin, protocol, roster_queries: Vec::new() })
+    }
+
+    pub const fn origin(&self) -> &Origin {
+        &self.origin
+    }
+
+    /// Starts to accept the connections of the peer ports. Returns, for each port, the connections that are no roster queries.
+    pub fn divert_roster_queries(&mut self, ports: Vec<Incoming>) -> Vec<Incoming> {
+        let consensus;
+        (consensus, self.roster_queries) = ports.into_iter().map(peer_port::split).unzip();
+        consensus
+    }
+
+    /// Opens the log and starts the node.
+    ///
+    /// # Errors
+    /// A message with the cause and the remedy.
+    pub fn start_node(&self, state: State, transport: Tcp) -> Result<Node<State>, String> {
+        let (recovery, is_copy) = (self.settings.recovery, self.directory.is_copy());
+        if recovery.accepts_moved_data && !is_copy {
+            tracing::warn!(
+                "the data directory was not moved: remove --accept-moved-data, or a later start accepts an outdated copy"
+            );
+        }
+        let mode = if recovery.accepts_moved_data && is_copy {
+            RecoveryMode::AcceptMoved
+        } else if recovery.rejoins_if_damaged {
+            RecoveryMode::Quarantine
+        } else {
+            RecoveryMode::Strict
+        };
+        self.start_engine(mode, state, transport).map_err(|error| match &error {
+            StartError::Storage(StorageError::Foreign { .. }) if is_copy && mode != RecoveryMode::AcceptMoved => {
+                format!(
+                    "{error}. --accept-moved-data does the same for one start. To begin a new cluster with an older copy, give --force-new-cluster"
+                )
+            }
+            StartError::Storage(StorageError::Corrupt { .. }) if mode != RecoveryMode::Quarantine => {
+                format!("{error}. While a majority of the other members runs, --rejoin-if-damaged gets the data from them")
+            }
+            _ => error.to_string(),
+        })
+    }
+
+    fn start_engine(
+        &self,
+        mode: RecoveryMode,
+        state: State,
+        transport: Tcp,
+    ) -> Result<Node<State>, StartError> {
+        let Origin { cluster, id, joins, members, .. } = &self.origin;
+        let log = FileLog::open_with_config(self.directory.log(), FileLogConfig::default().confirmed(mode))?;
+        let builder = Node::builder(cluster.clone(), *id, members.iter().map(|(id, _)| *id), state)
+            .config(self.settings.node_config.clone())
+            .storage(log)
+            .transport(transport);
+        let builder = if *joins { builder.join() } else { builder };
+        match self.settings.engine {
+            EngineChoice::Raft => builder.engine::<Raft>().start(),
+            EngineChoice::MultiPaxos => builder.engine::<MultiPaxos>().start(),
+            EngineChoice::Paxos => builder.engine::<Paxos>().start(),
+        }
+    }
+
+    /// Gives `server` the member's identity, and starts to respond to roster queries. The returned future ends with `Ok` once the member
+    /// was removed from its cluster, and with an error if the member cannot continue.
+    pub fn monitor(
+        self,
+        node: &Node<State>,
+        server: &Server,
+    ) -> impl Future<Output = Result<(), String>> + use<> {
+        let Self { settings, directory, origin, protocol, roster_queries } = self;
+        let replay = LogReplay::new(directory.log());
+        server.set_log_replay(move || replay.run());
+        server.assign_random_member_ids();
+        server.set_random_cluster_id(origin.has_random_id);
+        for (queries, port) in roster_queries.into_iter().zip(&settings.peer_ports) {
+            let responder =
+                peer_port::respond(queries, port.clone(), protocol.clone(), node.clone(), server.clone());
+            tokio::spawn(node.supervise("the responder to roster queries", responder));
+        }
+        Monitor { settings, directory, origin, protocol, node: node.clone(), server: server.clone() }.run()
+    }
+}

@@ -1,0 +1,138 @@
+//! [`Origin`]: the identity of a member, and the peers that it starts with.
+
+use consensus_api::ClusterName;
+use quorate::NodeId;
+use quorate_etcd::member_id;
+use serde::{Deserialize, Serialize};
+
+use crate::flags::Settings;
+
+/// Separates the token from the suffix in the name of a restored or recovered cluster.
+const SEPARATOR: char = '~';
+const SUFFIX_DIGITS: usize = 16;
+
+/// The content of `origin.json`. As in etcd, the `--initial-*` flags apply only until this file exists. Version 0.1.1 writes and reads
+/// only the first 4 fields.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Origin {
+    /// The cluster's name: its token, with a suffix if the cluster replaces another cluster of that token.
+    pub cluster: String,
+    pub id: NodeId,
+    /// Whether an empty log means that the member waits to be added. Otherwise it bootstraps a cluster of `members`.
+    pub joins: bool,
+    /// The last known members, including this member, with their addresses.
+    pub members: Vec<(NodeId, String)>,
+    #[serde(default)]
+    pub evidence: Evidence,
+    /// Whether clients see the random cluster ID. A cluster that version 0.1.1 has bootstrapped keeps the ID that its name determines.
+    #[serde(default)]
+    pub has_random_id: bool,
+    /// Whether the last start had `--force-new-cluster`.
+    #[serde(default)]
+    pub was_forced: bool,
+}
+
+/// The source of the cluster name and the member ID in an [`Origin`].
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Evidence {
+    /// They were derived from the flags, and may be wrong.
+    #[default]
+    Flags,
+    /// A peer has reported them.
+    Peer,
+    /// The member has found itself in the membership of its log.
+    Log,
+}
+
+impl Origin {
+    /// Returns the origin that the `--initial-*` flags describe.
+    pub fn from_flags(settings: &Settings) -> Self {
+        let given = &settings.origin;
+        Self {
+            cluster: given.cluster.clone(),
+            id: given.id,
+            joins: given.joins,
+            members: given.members.clone(),
+            evidence: Evidence::Flags,
+            has_random_id: !given.joins,
+            was_forced: false,
+        }
+    }
+
+    /// Returns the origin of a member that is restored from a snapshot of `old_cluster`. If the token is that of the old cluster, the name
+    /// gets a suffix and the members get other IDs. These depend only on the arguments, so all members derive the same.
+    pub fn restored(settings: &Settings, old_cluster: &str, snapshot_checksum: u32) -> Self {
+        let mut origin = Self { joins: false, has_random_id: true, ..Self::from_flags(settings) };
+        if token_of(&origin.cluster) == token_of(old_cluster) {
+            let suffix = member_id(old_cluster, &[snapshot_checksum.to_string()]);
+            origin.cluster = successor_name(old_cluster, suffix.0);
+            let new_id = |id: NodeId| member_id(&origin.cluster, &[id.to_string()]);
+            origin.id = new_id(origin.id);
+            for (id, _) in &mut origin.members {
+                *id = new_id(*id);
+            }
+        }
+        origin
+    }
+
+    /// Returns the address of `member`, if it is known.
+    pub fn address(&self, member: NodeId) -> Option<&str> {
+        self.members.iter().find(|(id, _)| *id == member).map(|(_, address)| address.as_str())
+    }
+
+    pub fn own_address(&self) -> String {
+        self.address(self.id).unwrap_or_default().to_owned()
+    }
+
+    /// Returns the addresses of the other members.
+    pub fn peer_addresses(&self) -> Vec<String> {
+        self.members.iter().filter(|(id, _)| *id != self.id).map(|(_, address)| address.clone()).collect()
+    }
+
+    /// Returns whether both name the same member of the same cluster.
+    pub fn has_identity_of(&self, other: &Self) -> bool {
+        (&self.cluster, self.id) == (&other.cluster, other.id)
+    }
+}
+
+/// Returns the name of a cluster that replaces `cluster`. Members refuse peers of another name.
+pub(super) fn successor_name(cluster: &str, suffix: u64) -> String {
+    format!("{}{SEPARATOR}{suffix:0SUFFIX_DIGITS$x}", token_of(cluster))
+}
+
+/// Returns the name without its suffix, shortened so that a suffix fits.
+fn token_of(cluster: &str) -> &str {
+    let is_suffix =
+        |text: &str| text.len() == SUFFIX_DIGITS && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let split = cluster.rsplit_once(SEPARATOR).filter(|(_, suffix)| is_suffix(suffix));
+    let token = split.map_or(cluster, |(token, _)| token);
+    let bytes_max = ClusterName::BYTES_MAX - SUFFIX_DIGITS - SEPARATOR.len_utf8();
+    (0..=bytes_max).rev().find_map(|end| token.get(..end)).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn origin_of_released_version_keeps_cluster_id_of_its_name() {
+        let text = r#"{"cluster": "a", "id": 7, "joins": true, "members": [[7, "b:1"]]}"#;
+        let origin: Origin = serde_json::from_str(text).unwrap();
+        assert_eq!(
+            (origin.has_random_id, origin.was_forced, origin.evidence),
+            (false, false, Evidence::Flags)
+        );
+    }
+
+    proptest! {
+        #[test]
+        fn successor_name_of_any_name_is_valid_and_keeps_token(name in "\\PC{1,64}", first: u64, second: u64) {
+            let successor = successor_name(&name, first);
+            prop_assert!(ClusterName::new(&successor).is_some());
+            prop_assert_eq!(successor_name(&successor, second), successor_name(&name, second));
+        }
+    }
+}

@@ -1,0 +1,306 @@
+//! [`Roster`]: the identity and the members of a cluster; and [`RosterProtocol`], by which a member asks its peers for them.
+//!
+//! A query has its own connection to the peer port, with the same TLS and the same secret as the other connections between members:
+//!
+//! ```text
+//! caller  PREAMBLE; u8: 1 if it has TLS, else 0
+//! member  PREAMBLE; u8: 1 if a TLS handshake follows, else 0
+//! caller  32 random bytes; proof of 32 bytes
+//! member  u32 length, little-endian; a Response in JSON; proof of 32 bytes
+//! ```
+//! Without a secret, a proof consists of zeros. A member of version 0.1.1 closes the connection after the preamble.
+
+use std::fmt::Display;
+use std::io;
+use std::time::Duration;
+
+use consensus_api::ClusterId;
+use credentials::{ByteStream, Dialer, Key, PROOF_BYTES, Secret, Side};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use quorate::NodeId;
+use quorate_etcd::PeerTls;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::timeout;
+
+use crate::flags::{Port, dialled_address, host};
+use crate::peers::PeerDialer;
+
+/// The first bytes of a query. Neither a frame of the transport nor a TLS record begins with its first byte.
+pub(super) const PREAMBLE: &[u8; 8] = b"ROSTER01";
+const NONCE_BYTES: usize = 32;
+const RESPONSE_BYTES_MAX: u32 = 4 << 20;
+/// Timeout of a whole query, on both sides. It exceeds the default deadline of a linearizable read.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for connecting to one of the addresses of a host.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
+const WRONG_SECRET: &str = "the peer secrets differ; give all members the same --peer-secret-file";
+
+/// The identity and the members of a cluster, as of a linearizable read.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct Roster {
+    pub(super) cluster: String,
+    /// The node's cluster ID. `None` while a member runs version 0.1.1.
+    pub(super) cluster_id: Option<ClusterId>,
+    /// Whether clients see the random cluster ID.
+    pub(super) has_random_id: bool,
+    /// Each member with its peer URLs.
+    pub(super) members: Vec<(NodeId, Vec<String>)>,
+}
+
+/// The roster, or the reason why the member has none.
+pub(super) type Response = Result<Roster, String>;
+
+impl Roster {
+    /// Returns the member that has the address of one of `urls`.
+    pub(super) fn member_at(&self, urls: &[String]) -> Option<NodeId> {
+        let wanted: Vec<_> = urls.iter().filter_map(|url| dialled_address(url)).collect();
+        let is_wanted =
+            |listed: &String| dialled_address(listed).is_some_and(|address| wanted.contains(&address));
+        self.members.iter().find(|(_, listed)| listed.iter().any(is_wanted)).map(|(id, _)| *id)
+    }
+
+    /// Returns each member with the address of its first URL.
+    pub(super) fn addresses(&self) -> Vec<(NodeId, String)> {
+        self.members.iter().filter_map(|(id, urls)| Some((*id, dialled_address(urls.first()?)?))).collect()
+    }
+}
+
+/// The reason why a query has no result. Of the errors of several peers, the greatest counts.
+#[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum QueryError {
+    /// The peer did not accept the connection, or did not respond to the preamble.
+    Unreachable(String),
+    /// The peer closed the connection after the preamble, as version 0.1.1 does.
+    Unsupported,
+    /// The peer supports queries, but this query failed.
+    Failed(String),
+}
+
+/// Both sides of a roster query, with the credentials of the peer port.
+#[derive(Clone)]
+pub(super) struct RosterProtocol {
+    pub(super) tls: Option<PeerTls>,
+    pub(super) secret: Option<Secret>,
+    /// Whether this member may ask a member that has no TLS.
+    pub(super) dials_plaintext: bool,
+}
+
+impl RosterProtocol {
+    /// Asks all `addresses` at once, and returns the first roster.
+    pub(super) async fn ask_any(&self, addresses: &[String]) -> Result<Roster, QueryError> {
+        let mut queries: FuturesUnordered<_> = addresses.iter().map(|address| self.ask(address)).collect();
+        let mut greatest = None;
+        while let Some(outcome) = queries.next().await {
+            match outcome {
+                Ok(roster) => return Ok(roster),
+                Err(error) => greatest = greatest.max(Some(error)),
+            }
+        }
+        Err(greatest.unwrap_or_else(|| QueryError::Unreachable("there is no other member".to_owned())))
+    }
+
+    async fn ask(&self, address: &str) -> Result<Roster, QueryError> {
+        let unreachable = |error: &dyn Display| {
+            QueryError::Unreachable(format!(
+                "no member responds, such as {address}: {error}; start the members, or correct --initial-cluster"
+            ))
+        };
+        let failed = |error: &dyn Display| QueryError::Failed(format!("the member at {address}: {error}"));
+        let mut stream = dial(address).await.map_err(|error| unreachable(&error))?;
+        let greet = async {
+            stream.write_all(&preamble(self.tls.is_some())).await?;
+            read_preamble(&mut stream).await
+        };
+        let greeted = timeout(DIAL_TIMEOUT, greet).await.map_err(|error| unreachable(&error))?;
+        let uses_tls = greeted.map_err(|_| QueryError::Unsupported)?;
+        let request = async {
+            let stream =
+                match self.current_tls() {
+                    Some(tls) if uses_tls => tls.connect(stream, host(address)).await?,
+                    _ if self.dials_plaintext && !uses_tls => stream,
+                    _ => return Ok(Err(
+                        "only one side uses TLS; write the same scheme in --listen-peer-urls on all members"
+                            .to_owned(),
+                    )),
+                };
+            self.request(stream).await
+        };
+        match timeout(QUERY_TIMEOUT, request).await.map_err(|error| failed(&error))? {
+            Err(error) if uses_tls => Err(failed(&format_args!(
+                "{error}; check --peer-cert-file and --peer-trusted-ca-file on both members"
+            ))),
+            response => response.map_err(|error| failed(&error))?.map_err(|reason| failed(&reason)),
+        }
+    }
+
+    /// Returns the TLS with the certificates that the files have now.
+    fn current_tls(&self) -> Option<&PeerTls> {
+        // After an error the previous certificates stay, and the periodic reload logs the cause.
+        self.tls.as_ref().inspect(|tls| drop(tls.reload()))
+    }
+
+    /// Runs the caller's side after the preambles and the TLS handshake.
+    async fn request(&self, mut socket: ByteStream) -> io::Result<Response> {
+        let (mut nonce, key) =
+            ([0; NONCE_BYTES], self.secret.as_ref().map(|secret| secret.proving_key(false)));
+        getrandom::fill(&mut nonce).map_err(|error| io::Error::other(error.to_string()))?;
+        socket.write_all(&[nonce, proof(key.as_ref(), Side::Caller, &nonce, PREAMBLE)].concat()).await?;
+        socket.flush().await?;
+        let length = socket.read_u32_le().await?;
+        if length > RESPONSE_BYTES_MAX {
+            return Err(io::Error::other(format!("its response would take {length} bytes")));
+        }
+        let (mut json, mut their_proof) = (vec![0; length as usize], [0; PROOF_BYTES]);
+        socket.read_exact(&mut json).await?;
+        socket.read_exact(&mut their_proof).await?;
+        if key.is_some_and(|key| !key.is_proof(&their_proof, Side::Called, &nonce, &json)) {
+            return Ok(Err(WRONG_SECRET.to_owned()));
+        }
+        Ok(serde_json::from_slice(&json)?)
+    }
+
+    /// Runs the member's side of a query at `port`. Awaits `roster` only if the caller is authenticated.
+    pub(super) async fn respond(
+        &self,
+        mut stream: ByteStream,
+        port: &Port,
+        roster: impl Future<Output = Response>,
+    ) -> io::Result<()> {
+        let respond = async {
+            let caller_has_tls = read_preamble(&mut stream).await?;
+            let uses_tls = port.accepts_tls && (caller_has_tls || !port.accepts_plaintext);
+            stream.write_all(&preamble(uses_tls)).await?;
+            if uses_tls {
+                stream = self.current_tls().ok_or(io::ErrorKind::Unsupported)?.accept(stream, false).await?;
+            }
+            self.send_roster(stream, roster).await
+        };
+        timeout(QUERY_TIMEOUT, respond).await?
+    }
+
+    /// Runs the member's side after the preambles and the TLS handshake.
+    async fn send_roster(
+        &self,
+        mut socket: ByteStream,
+        roster: impl Future<Output = Response>,
+    ) -> io::Result<()> {
+        let (mut nonce, mut their_proof) = ([0; NONCE_BYTES], [0; PROOF_BYTES]);
+        socket.read_exact(&mut nonce).await?;
+        socket.read_exact(&mut their_proof).await?;
+        let key = self.secret.as_ref().and_then(|secret| secret.verify(&their_proof, &nonce, PREAMBLE));
+        let is_authenticated = key.is_some() || self.secret.is_none();
+        let json =
+            serde_json::to_vec(&if is_authenticated { roster.await } else { Err(WRONG_SECRET.to_owned()) })?;
+        let length = u32::try_from(json.len()).map_err(io::Error::other)?.to_le_bytes();
+        socket
+            .write_all(&[&length[..], &json, &proof(key.as_ref(), Side::Called, &nonce, &json)].concat())
+            .await?;
+        socket.shutdown().await
+    }
+}
+
+fn preamble(tls: bool) -> Vec<u8> {
+    [&PREAMBLE[..], &[tls.into()]].concat()
+}
+
+/// Reads a preamble, and returns its flag for TLS.
+async fn read_preamble(stream: &mut ByteStream) -> io::Result<bool> {
+    let mut bytes = [0; PREAMBLE.len() + 1];
+    stream.read_exact(&mut bytes).await?;
+    bytes
+        .starts_with(PREAMBLE)
+        .then(|| bytes.ends_with(&[1]))
+        .ok_or_else(|| io::ErrorKind::InvalidData.into())
+}
+
+fn proof(key: Option<&Key>, side: Side, nonce: &[u8], message: &[u8]) -> [u8; PROOF_BYTES] {
+    key.map_or([0; PROOF_BYTES], |key| key.proof(side, nonce, message))
+}
+
+/// Connects to the first address of the host that accepts.
+async fn dial(address: &str) -> io::Result<ByteStream> {
+    let (dialer, mut outcome) =
+        (PeerDialer { tls: None, allows_plaintext: true }, Err(io::ErrorKind::AddrNotAvailable.into()));
+    for resolved in dialer.resolve(address).await? {
+        outcome = timeout(DIAL_TIMEOUT, dialer.dial(&resolved)).await.unwrap_or_else(|late| Err(late.into()));
+        if outcome.is_ok() {
+            break;
+        }
+    }
+    outcome
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use tokio::io::duplex;
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    fn roster() -> Roster {
+        let members =
+            vec![(NodeId(7), vec!["HTTP://Node-7:2380/".to_owned(), "http://10.0.0.7:2380".to_owned()])];
+        Roster { cluster: "a".to_owned(), cluster_id: Some(ClusterId([1; 16])), has_random_id: true, members }
+    }
+
+    fn with_secret(secret: Option<&str>) -> RosterProtocol {
+        RosterProtocol {
+            tls: None,
+            secret: secret.map(|secret| Secret::new(secret.repeat(16)).unwrap()),
+            dials_plaintext: true,
+        }
+    }
+
+    #[test]
+    fn member_is_found_by_any_of_its_urls_in_any_spelling() {
+        let found = ["https://node-7:2380", "http://10.0.0.7:2380", "http://node-7:2381"];
+        assert_eq!(
+            found.map(|url| roster().member_at(&[url.to_owned()])),
+            [Some(NodeId(7)), Some(NodeId(7)), None]
+        );
+        assert_eq!(roster().addresses(), [(NodeId(7), "node-7:2380".to_owned())]);
+    }
+
+    #[tokio::test]
+    async fn query_succeeds_only_with_the_same_secret() {
+        for (caller, member) in
+            [None, Some("a"), Some("b")].into_iter().flat_map(|it| [(it, None), (it, Some("a"))])
+        {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let address = listener.local_addr().unwrap().to_string();
+            let respond = async {
+                let stream = ByteStream::new(listener.accept().await.unwrap().0);
+                let port = Port {
+                    address: address.clone(),
+                    accepts_tls: false,
+                    accepts_plaintext: true,
+                    protocols: quorate_etcd::Protocols::All,
+                };
+                with_secret(member).respond(stream, &port, async { Ok(roster()) }).await.unwrap();
+            };
+            let protocol = with_secret(caller);
+            let (outcome, ()) = tokio::join!(protocol.ask(&address), respond);
+            let refused = QueryError::Failed(format!("the member at {address}: {WRONG_SECRET}"));
+            assert_eq!(outcome, if caller == member { Ok(roster()) } else { Err(refused) });
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn arbitrary_bytes_pass_neither_side(length in 0..200_u32, rest in prop::collection::vec(any::<u8>(), 0..300)) {
+            let (protocol, runtime) = (with_secret(Some("a")), tokio::runtime::Builder::new_current_thread().enable_time().build());
+            runtime.unwrap().block_on(async {
+                let [(mut member, to_member), (mut caller, to_caller)] = [duplex(1024), duplex(1024)];
+                for (stream, bytes) in [(&mut member, [&length.to_le_bytes()[..], &rest].concat()), (&mut caller, rest.clone())] {
+                    stream.write_all(&bytes).await.unwrap();
+                    stream.shutdown().await.unwrap();
+                }
+                assert!(!matches!(protocol.request(ByteStream::new(to_member)).await, Ok(Ok(_))));
+                let _ = protocol.send_roster(ByteStream::new(to_caller), async { panic!("the roster was read") }).await;
+            });
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Tests of members that join a cluster, and that are removed from it.
+
+use std::fs;
+
+use quorate_etcd::wire::{MemberRemoveRequest, MemberRemoveResponse};
+use tests::authority::Authority;
+
+use crate::processes::Cluster;
+
+const REMOVED: &str = "has been permanently removed from the cluster";
+
+async fn remove(cluster: &Cluster, at: usize, id: u64) -> MemberRemoveResponse {
+    cluster.call(at, "Cluster/MemberRemove", MemberRemoveRequest { id }).await.unwrap()
+}
+
+#[tokio::test]
+async fn new_member_without_token_joins_after_failed_attempts() {
+    let (trusted, foreign) = (Authority::named("ours"), Authority::named("foreign"));
+    let issued = |authority: &Authority| {
+        let [certificate, key] = authority.issue(&["127.0.0.1"]);
+        Some([trusted.pem(), certificate, key])
+    };
+    let mut cluster = Cluster::new("raft");
+    (cluster.name, cluster.certificates) = ("a-token-of-its-own", issued(&trusted));
+    (1..=3).for_each(|id| cluster.spawn(id, "new"));
+    cluster.put(1, "key".to_owned()).await;
+
+    cluster.name = "etcd-cluster";
+    let secret = std::mem::replace(&mut cluster.secret, "a wrong secret that the other members do not share");
+    cluster.spawn_until_logged(4, "existing", "the peer secrets differ").await;
+    cluster.kill(4);
+    (cluster.secret, cluster.certificates) = (secret, issued(&foreign));
+    cluster.spawn_until_logged(4, "existing", "check --peer-cert-file").await;
+    cluster.terminate(4);
+    assert_eq!(cluster.exit_code(4).await, Some(0));
+    cluster.certificates = issued(&trusted);
+    cluster.spawn_until_logged(4, "existing", "run `etcdctl member add n4").await;
+
+    let added = cluster.add(2, 4).await;
+    assert!(cluster.value(4, "key".to_owned()).await.is_some());
+    assert_eq!(cluster.identity(4).await, (cluster.identity(1).await.0, added));
+}
+
+#[tokio::test]
+async fn directory_of_failed_join_of_released_version_joins() {
+    let mut cluster = Cluster::start("raft").await;
+    let added = cluster.add(1, 4).await;
+    fs::create_dir(cluster.data(4)).unwrap();
+    let wrong = r#"{"cluster": "wrong", "id": 7, "joins": true, "members": [[7, "127.0.0.1:1"]]}"#;
+    fs::write(cluster.data(4).join("origin.json"), wrong).unwrap();
+    cluster.start_member(4, "existing").await;
+    assert_eq!(cluster.identity(4).await.1, added);
+}
+
+async fn remove_and_replace_member(engine: &str) {
+    let mut cluster = Cluster::start(engine).await;
+    let (_, old) = cluster.identity(3).await;
+    assert_eq!(remove(&cluster, 3, old).await.members.len(), 2, "a member can remove itself");
+    assert_eq!(cluster.exit_code(3).await, Some(0));
+    let new = cluster.add(1, 3).await;
+    assert_ne!(new, old);
+    cluster.spawn_until_logged(3, "existing", REMOVED).await;
+    assert_eq!(cluster.exit_code(3).await, Some(0));
+
+    fs::remove_dir_all(cluster.data(3)).unwrap();
+    cluster.start_member(3, "existing").await;
+    assert_eq!(cluster.identity(3).await.1, new);
+    cluster.wait_for_voters(1, 3).await;
+    cluster.kill(3);
+    remove(&cluster, 1, new).await;
+    cluster.spawn_until_logged(3, "existing", REMOVED).await;
+    assert_eq!(cluster.exit_code(3).await, Some(0));
+}
+
+#[tokio::test]
+async fn raft_removed_member_exits_and_successor_has_new_id() {
+    remove_and_replace_member("raft").await;
+}
+
+#[tokio::test]
+async fn multi_paxos_removed_member_exits_and_successor_has_new_id() {
+    remove_and_replace_member("multi-paxos").await;
+}
+
+#[tokio::test]
+async fn cluster_id_with_same_flags_differs_and_survives_restart() {
+    let mut cluster = Cluster::start("raft").await;
+    let (first, _) = cluster.identity(1).await;
+    cluster.kill(2);
+    cluster.start_member(2, "new").await;
+    assert_eq!(cluster.identity(2).await.0, first);
+    for id in 1..=3 {
+        cluster.kill(id);
+        fs::remove_dir_all(cluster.data(id)).unwrap();
+    }
+    (1..=3).for_each(|id| cluster.spawn(id, "new"));
+    assert_ne!(cluster.identity(1).await.0, first);
+}
