@@ -37,6 +37,13 @@ pub enum Command {
         /// The duration of the wait, in milliseconds. Capped at 1 s, and lower while a lease is about to expire.
         waited_ms: u64,
     },
+    /// Ends leases whose TTL has passed, and deletes their keys. A [`LeaseTimer`](crate::LeaseTimer) creates these commands.
+    Expire {
+        /// The lease clock when the member found the leases expired, in milliseconds. A lease that was renewed since then does not end.
+        read_at_ms: u64,
+        /// The expired leases.
+        leases: Vec<LeaseId>,
+    },
 }
 
 impl Command {
@@ -53,7 +60,8 @@ pub type Answer = Result<Done, Refusal>;
 pub enum Done {
     /// The result of [`Command::Transaction`].
     Transaction(TransactionAnswer),
-    /// The store's revision after [`Command::Compact`], [`Command::Revoke`], [`Command::Tick`] or [`Command::Elapsed`].
+    /// The store's revision after [`Command::Compact`], [`Command::Revoke`], [`Command::Tick`], [`Command::Elapsed`] or
+    /// [`Command::Expire`].
     Revision(Revision),
     /// The result of [`Command::Grant`].
     Granted {

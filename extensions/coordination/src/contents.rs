@@ -5,7 +5,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use imbl::OrdMap;
+use imbl::{OrdMap, Vector};
 
 use crate::event::Event;
 use crate::history::History;
@@ -36,6 +36,12 @@ pub struct Contents {
     live_bytes: u64,
     /// Total size of the replaced and deleted keys and values that are not reclaimed yet.
     history_bytes: u64,
+    /// The accounted size of the current keys.
+    keys_size_bytes: u64,
+    /// The accounted size of all events that were ever committed.
+    events_size_bytes: u64,
+    /// The value of `events_size_bytes` before each revision in `history`.
+    events_size_before: Vector<u64>,
     digest: u64,
 }
 
@@ -50,6 +56,9 @@ impl Default for Contents {
             reclaimed: 0,
             live_bytes: 0,
             history_bytes: 0,
+            keys_size_bytes: 0,
+            events_size_bytes: 0,
+            events_size_before: Vector::new(),
             digest: 0,
         }
     }
@@ -75,6 +84,14 @@ impl Contents {
     /// Returns the size of the old keys and values that are kept for historical reads, in bytes. A compaction frees them incrementally.
     pub const fn history_bytes(&self) -> u64 {
         self.history_bytes
+    }
+
+    /// Returns the accounted size of the current keys and the uncompacted history. It does not depend on how much is reclaimed.
+    pub(crate) fn size_bytes(&self) -> u64 {
+        let compacted =
+            self.history.oldest().map_or(0, |(oldest, _)| self.compacted.0.saturating_sub(oldest.0));
+        let before = usize::try_from(compacted).ok().and_then(|at| self.events_size_before.get(at));
+        self.keys_size_bytes + before.map_or(0, |before| self.events_size_bytes - before)
     }
 
     /// Returns a hash of the current keys, the revision and the compaction revision.
@@ -303,12 +320,14 @@ impl Contents {
             return;
         }
         self.revision = self.revision.next();
+        self.events_size_before.push_back(self.events_size_bytes);
         // In reverse, so that the first event of a key wins: only that event has the value from before the revision.
         for event in events.iter().rev() {
             if let Some(before) = &event.before {
                 self.replaced.insert((before.key.clone(), self.revision), before.clone());
             }
             self.history_bytes += event.bytes_before();
+            self.events_size_bytes += event.size_bytes();
         }
         self.history.push(self.revision, events.into());
     }
@@ -340,6 +359,7 @@ impl Contents {
             self.reclaimed = end;
             if end == events.len() {
                 self.history.pop_oldest();
+                self.events_size_before.pop_front();
                 self.reclaimed = 0;
             }
         }
@@ -355,11 +375,13 @@ impl Contents {
 
     fn add_to_totals(&mut self, new: &KeyValue) {
         self.live_bytes += new.bytes();
+        self.keys_size_bytes += new.size_bytes();
         self.digest = self.digest.wrapping_add(new.digest());
     }
 
     fn remove_from_totals(&mut self, removed: &KeyValue) {
         self.live_bytes -= removed.bytes();
+        self.keys_size_bytes -= removed.size_bytes();
         self.digest = self.digest.wrapping_sub(removed.digest());
     }
 

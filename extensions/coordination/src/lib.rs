@@ -54,6 +54,7 @@ mod queue;
 mod range_query;
 mod refusal;
 mod revision;
+mod size;
 mod store;
 mod subscription;
 #[cfg(test)]
@@ -79,6 +80,7 @@ pub use refusal::Refusal;
 pub use revision::Revision;
 pub use store::export::Export;
 pub use store::import::Import;
+pub use store::lease_timer::LeaseTimer;
 pub use store::leases::LeaseClock;
 pub use store::{LeaseStatus, Store, StoreSnapshot};
 pub use subscription::Subscription;

@@ -47,9 +47,11 @@ pub enum Refusal {
     /// A transaction puts a key twice, or both puts and deletes a key.
     #[error("a transaction puts a key twice, or puts and deletes it")]
     ChangedTwice,
-    /// A transaction exceeds the read limits, which exist because every replica executes it. Reads outside transactions are unlimited.
+    /// A transaction or a delete exceeds the read limits, which exist because every replica executes it. Other reads are
+    /// unlimited.
     #[error(
-        "a transaction reads at most {keys_max} keys and returns at most {bytes_max} bytes; read outside of it"
+        "a delete or a transaction examines at most {keys_max} keys and returns at most {bytes_max} bytes; delete a larger range in \
+         parts, such as by longer prefixes, and read it with a separate request"
     )]
     ReadsTooMuch {
         /// The maximum number of keys scanned.
@@ -63,4 +65,8 @@ pub enum Refusal {
         /// The maximum number of conditions, and of operations per branch.
         max: usize,
     },
+    /// The command would add data to a full store. Only a state machine that limits [`Store::size_bytes`](crate::Store::size_bytes)
+    /// returns this refusal.
+    #[error("the store has reached its quota: compact the history, delete keys, or raise the quota")]
+    NoSpace,
 }

@@ -53,6 +53,30 @@ pub async fn keep_time<D: 'static>(node: Node<Store, D>) {
 pub struct Ticker {
     /// The last reading of the lease clock, and the local time at which this member first saw that reading.
     seen: Option<(u64, Duration)>,
+    /// The command that the last poll returned.
+    proposed: Option<ProposedTick>,
+}
+
+/// A [`Command::Elapsed`], and the local time at which its wait ended.
+#[derive(Clone, Copy, Debug)]
+struct ProposedTick {
+    since_ms: u64,
+    waited_ms: u64,
+    at: Duration,
+}
+
+impl ProposedTick {
+    /// Returns the part of the command's latency that counts towards the next wait.
+    ///
+    /// A lease that was renewed while the command was in flight loses both the command's advance and this time. Its margin is 1 step, so
+    /// the sum must not exceed 1 step.
+    fn counted_latency(self, clock: LeaseClock, now: Duration) -> Duration {
+        let advance_ms = clock.now_ms.saturating_sub(self.since_ms);
+        if advance_ms == 0 || advance_ms > self.waited_ms {
+            return Duration::ZERO;
+        }
+        now.saturating_sub(self.at).min((clock.tick * 2).saturating_sub(Duration::from_millis(advance_ms)))
+    }
 }
 
 impl Ticker {
@@ -68,14 +92,18 @@ impl Ticker {
             self.seen = None;
         }
         // If the lease clock has advanced, another member is ticking, so restart the wait.
-        let (seen, LeaseClock { now_ms, tick }) = (self.seen.take(), clock?);
-        let (since_ms, since) = seen.filter(|(seen_ms, _)| *seen_ms == now_ms).unwrap_or((now_ms, now));
+        let (seen, proposed, clock) = (self.seen.take(), self.proposed.take(), clock?);
+        let LeaseClock { now_ms, tick } = clock;
+        let start = now.saturating_sub(proposed.map_or(Duration::ZERO, |it| it.counted_latency(clock, now)));
+        let (since_ms, since) = seen.filter(|(seen_ms, _)| *seen_ms == now_ms).unwrap_or((now_ms, start));
         let waited = now.saturating_sub(since);
         if waited < tick * if leads { 1 } else { 2 } {
             self.seen = Some((since_ms, since));
             return None;
         }
-        Some(Command::Elapsed { since_ms, waited_ms: u64::try_from(waited.as_millis()).unwrap_or(u64::MAX) })
+        let waited_ms = u64::try_from(waited.as_millis()).unwrap_or(u64::MAX);
+        self.proposed = Some(ProposedTick { since_ms, waited_ms, at: now });
+        Some(Command::Elapsed { since_ms, waited_ms })
     }
 }
 
@@ -118,6 +146,19 @@ mod tests {
             ticker.look(clock(9), at(9_500), true),
             Some(Command::Elapsed { since_ms: 9, waited_ms: 500 })
         );
+    }
+
+    #[test]
+    fn ticker_counts_latency_of_its_command_up_to_one_step() {
+        for (latency_ms, waited_ms) in [(300, 600), (5_000, 500)] {
+            let (mut ticker, at) = (Ticker::default(), Duration::from_millis);
+            let clock = |now_ms| Some(LeaseClock { now_ms, tick: at(500) });
+            ticker.look(clock(0), at(0), true);
+            ticker.look(clock(0), at(500), true).unwrap();
+            let early = ticker.look(clock(500), at(500 + latency_ms), true);
+            let next = early.or_else(|| ticker.look(clock(500), at(800 + latency_ms), true));
+            assert_eq!(next, Some(Command::Elapsed { since_ms: 500, waited_ms }));
+        }
     }
 
     #[tokio::test]

@@ -10,7 +10,7 @@ options! {
     pub struct ServerConfig {
         /// The node's `election_timeout_min`. After 3 times this duration without a leader, watch streams that require a leader end.
         election_timeout: Duration = [1 s] in [2 ms ..= 1_000_000 days],
-        /// The time after a login at which the token expires.
+        /// The time after its last use at which a token expires.
         token_lifetime: Duration = [1 days] in [1 s ..= 1_000_000 days],
         /// The bcrypt cost of password hashes. Each increment doubles the hashing time.
         bcrypt_cost: u32 = [10] in [4 ..= 31],
@@ -20,6 +20,9 @@ options! {
         request_bytes_max: usize = [1536 KiB] in [1 ..= 32 MiB],
         /// The maximum number of conditions of a transaction, and of operations in each of its branches.
         transaction_operations_max: usize = [128] in [1 ..],
+        /// The maximum memory of the keys, the history and the leases. The lowest quota of all members applies. `None` selects
+        /// [`default_quota_bytes`](Self::default_quota_bytes), and `u64::MAX` disables the quota.
+        quota_bytes: Option<u64> = [None] in [1 ..],
     }
     ignored { busy_poll: bool = true, }
 }

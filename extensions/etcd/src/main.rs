@@ -57,7 +57,7 @@ fn parse_and_run() -> Result<(), String> {
         }
         Action::Local(flags) => (flags.clone(), Settings::local(&flags)?),
     };
-    flags.logging()?.init();
+    flags.logging()?.rewrite(quorate_etcd::ids_in_hex).init();
     let of_settings = members.iter().take(1).flat_map(|member| &member.warnings);
     flags.warnings.iter().chain(of_settings).for_each(|warning| tracing::warn!("{warning}"));
     limit_connections(&mut members);

@@ -32,7 +32,8 @@
 //! | [`name`] | names with surrounding whitespace |
 //! | [`command_line`] | for clap: lists, empty environment variables, and the carriage return of a script with Windows line endings |
 //!
-//! Every parser ignores surrounding whitespace, and its error shows an accepted form.
+//! Every parser ignores surrounding whitespace, and its error shows an accepted form. [`resources`] has the memory limit and the resource
+//! usage of the process.
 
 pub mod address;
 pub mod command_line;
@@ -42,6 +43,7 @@ mod escape;
 pub mod list;
 mod logging;
 pub mod name;
+pub mod resources;
 pub mod size;
 #[cfg(test)]
 mod tests;

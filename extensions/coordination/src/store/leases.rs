@@ -12,6 +12,8 @@
 //! Until the first `Command::Elapsed`, the lease clock follows log time, with the same cap per step. Log time may jump several times if
 //! members start while their wall clocks differ by seconds. A lease may then expire early.
 //!
+//! A [`LeaseTimer`](crate::LeaseTimer) ends leases without that margin.
+//!
 //! A client counts the TTL from the time at which it sent the renewal, because the response may be delayed.
 
 use std::time::Duration;
@@ -47,6 +49,10 @@ pub(crate) struct Leases {
     /// The leases, ordered by expiry time.
     expiries: OrdSet<(u64, LeaseId)>,
     digest: u64,
+    /// The leases, by [`Lease::serial`].
+    serials: OrdMap<u64, LeaseId>,
+    /// The serial number of the next grant or renewal.
+    pub(crate) next_serial: u64,
 }
 
 /// A reading of the replicated clock by which leases expire. The input of a [`Ticker`](crate::Ticker).
@@ -63,7 +69,7 @@ fn digest(id: LeaseId, ttl_seconds: u64) -> u64 {
     u64::from(crc) << 16
 }
 
-/// The replicated state of a lease.
+/// The state of a lease.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Lease {
     /// The TTL, counted from the last renewal.
@@ -71,6 +77,8 @@ pub(crate) struct Lease {
     /// The expiry time on the lease clock.
     pub(crate) end_ms: u64,
     pub(crate) keys: OrdSet<Bytes>,
+    /// The serial number of the last grant or renewal. Not replicated: the numbers only rise on each member, also across a restore.
+    pub(crate) serial: u64,
 }
 
 impl Leases {
@@ -140,6 +148,31 @@ impl Leases {
         self.by_id.iter().map(|(id, lease)| (*id, lease))
     }
 
+    /// Returns the number of leases.
+    pub(crate) fn len(&self) -> usize {
+        self.by_id.len()
+    }
+
+    /// Returns the lease clock at the last grant or renewal of `lease`, or a later time.
+    pub(crate) fn renewed_at_ms(&self, lease: &Lease) -> u64 {
+        lease.end_ms.saturating_sub(lease.ttl_seconds * 1000 + self.margin_ms(lease.ttl_seconds))
+    }
+
+    /// Returns true if the lease exists, and was not granted or renewed since the lease clock reached `clock_ms`.
+    pub(crate) fn is_renewed_before(&self, id: LeaseId, clock_ms: u64) -> bool {
+        self.get(id).is_some_and(|lease| self.renewed_at_ms(lease) < clock_ms)
+    }
+
+    /// Returns the lease whose last grant or renewal has the number `serial`.
+    pub(crate) fn by_serial(&self, serial: u64) -> Option<LeaseId> {
+        self.serials.get(&serial).copied()
+    }
+
+    /// Returns the leases whose serial number is at least `first`, with that number.
+    pub(crate) fn renewals_from(&self, first: u64) -> impl Iterator<Item = (u64, &Lease)> {
+        self.serials.range(first..).filter_map(|(serial, id)| Some((*serial, self.get(*id)?)))
+    }
+
     pub(crate) fn grant(&mut self, id: LeaseId, ttl_seconds: u64) {
         self.insert_verbatim(id, ttl_seconds, self.end_ms(ttl_seconds));
     }
@@ -147,7 +180,9 @@ impl Leases {
     /// Inserts a lease with the given expiry time. The caller attaches its keys afterwards.
     pub(crate) fn insert_verbatim(&mut self, id: LeaseId, ttl_seconds: u64, end_ms: u64) {
         self.digest = self.digest.wrapping_add(digest(id, ttl_seconds));
-        self.by_id.insert(id, Lease { ttl_seconds, end_ms, keys: OrdSet::new() });
+        self.by_id.insert(id, Lease { ttl_seconds, end_ms, keys: OrdSet::new(), serial: self.next_serial });
+        self.serials.insert(self.next_serial, id);
+        self.next_serial += 1;
         self.expiries.insert((end_ms, id));
     }
 
@@ -159,8 +194,11 @@ impl Leases {
             return lease.ttl_seconds;
         }
         self.expiries.remove(&(lease.end_ms, id));
-        lease.end_ms = end_ms;
+        self.serials.remove(&lease.serial);
+        (lease.end_ms, lease.serial) = (end_ms, self.next_serial);
         self.expiries.insert((lease.end_ms, id));
+        self.serials.insert(lease.serial, id);
+        self.next_serial += 1;
         lease.ttl_seconds
     }
 
@@ -174,6 +212,7 @@ impl Leases {
         let lease = self.by_id.remove(&id)?;
         self.digest = self.digest.wrapping_sub(digest(id, lease.ttl_seconds));
         self.expiries.remove(&(lease.end_ms, id));
+        self.serials.remove(&lease.serial);
         Some(lease.keys)
     }
 

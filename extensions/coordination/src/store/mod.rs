@@ -2,6 +2,7 @@
 
 pub(crate) mod export;
 pub(crate) mod import;
+pub(crate) mod lease_timer;
 pub(crate) mod leases;
 mod plan;
 mod snapshot;
@@ -17,6 +18,7 @@ use crate::command::{Answer, Command, Done};
 use crate::contents::Contents;
 use crate::lease_id::LeaseId;
 use crate::refusal::Refusal;
+use crate::size::{EVENT_BYTES, LEASE_BYTES};
 use crate::store::leases::{LeaseClock, Leases, TTL_SECONDS_MAX, TTL_SECONDS_MIN};
 use crate::store::plan::Plan;
 pub use crate::store::snapshot::StoreSnapshot;
@@ -75,13 +77,13 @@ impl StateMachine for Store {
 
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
         let watches = self.watches.clone();
-        *self = Self { watches, ..snapshot::read(from)? };
+        *self = Self { watches, ..snapshot::read(from, self.leases.next_serial)? };
         self.watches.reset(&self.contents);
         Ok(())
     }
 
     fn proofread(_version: u32, from: &mut dyn Read) -> Result<(), Failure> {
-        snapshot::read(from).map(drop)
+        snapshot::read(from, 0).map(drop)
     }
 
     fn digest(&self) -> Option<u64> {
@@ -93,6 +95,14 @@ impl Store {
     /// Returns the keys at every revision since the last compaction.
     pub const fn contents(&self) -> &Contents {
         &self.contents
+    }
+
+    /// Returns an estimate of the memory that the keys, the uncompacted history and the leases take, in bytes.
+    ///
+    /// All replicas have the same size after the same command, so a state machine may reject commands by it. A compaction lowers the size
+    /// at once. Later commands free the compacted memory at least as fast as they add data.
+    pub fn size_bytes(&self) -> u64 {
+        self.contents.size_bytes() + self.leases.len() as u64 * LEASE_BYTES
     }
 
     /// Returns a handle for watching the changes of this store.
@@ -127,11 +137,12 @@ impl Store {
     /// # Errors
     /// The reason why the command was rejected.
     pub fn apply_with_limit(&mut self, at: ApplyContext, command: Command, operations_max: usize) -> Answer {
-        let before = self.contents.revision();
+        let (before, added_bytes) = (self.contents.revision(), command.added_bytes_max());
         let response = self.execute(at, command, operations_max);
         let created: usize = self.contents.changes_from(before.next()).map(|(_, events)| events.len()).sum();
-        // Reclaim faster than the history grows, so that the compacted part is eventually freed.
-        self.contents.reclaim(RECLAIMED_MIN + 2 * created);
+        // Reclaim faster than the history grows, so that the compacted part is eventually freed. Free at least as many bytes as the command
+        // adds, so that large values do not pile up on top of many small compacted events.
+        self.contents.reclaim(RECLAIMED_MIN + 2 * created + (added_bytes / EVENT_BYTES) as usize);
         self.watches.dispatch(&self.contents);
         response
     }
@@ -163,6 +174,14 @@ impl Store {
                 let revision = self.contents.revision();
                 let ttls_seconds = leases.into_iter().map(|lease| self.leases.renew(lease)).collect();
                 Ok(Done::Renewed { revision, ttls_seconds })
+            }
+            Command::Expire { read_at_ms, leases } => {
+                for lease in leases {
+                    if self.leases.is_renewed_before(lease, read_at_ms) {
+                        self.end_lease(lease);
+                    }
+                }
+                Ok(Done::Revision(self.contents.revision()))
             }
             Command::Tick | Command::Elapsed { .. } => Ok(Done::Revision(self.contents.revision())),
         }

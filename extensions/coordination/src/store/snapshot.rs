@@ -107,8 +107,8 @@ fn write_content(out: &mut impl Write, pair: &KeyValue) -> io::Result<()> {
     out.write_all(&pair.value)
 }
 
-/// Decodes a snapshot that [`write_to`](Snapshot::write_to) wrote.
-pub(crate) fn read(from: &mut dyn Read) -> Result<Store, Failure> {
+/// Decodes a snapshot that [`write_to`](Snapshot::write_to) wrote. The serial numbers of the leases start at `first_serial`.
+pub(crate) fn read(from: &mut dyn Read, first_serial: u64) -> Result<Store, Failure> {
     let from = &mut BufReader::new(from);
     if ![*MAGIC, *MAGIC_IMPORTED].contains(&read_array(from)?) {
         return Err(Failure("the snapshot does not belong to a coordination store".into()));
@@ -117,7 +117,7 @@ pub(crate) fn read(from: &mut dyn Read) -> Result<Store, Failure> {
     let Store { contents, leases, .. } = &mut store;
     let [revision, compacted, log_time, clock_ms] = read_numbers(from)?;
     let (revision, compacted) = (Revision(revision), Revision(compacted));
-    (leases.log_time, leases.clock_ms) = (LogTime(log_time), clock_ms);
+    (leases.log_time, leases.clock_ms, leases.next_serial) = (LogTime(log_time), clock_ms, first_serial);
     while read_tag(from)? != END {
         let [id, ttl_seconds, end_ms] = read_numbers(from)?;
         leases.insert_verbatim(LeaseId(id.cast_signed()), ttl_seconds, end_ms);

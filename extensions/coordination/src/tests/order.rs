@@ -28,6 +28,8 @@ struct Step {
     compacted: Revision,
     revision: Revision,
     leases: Vec<LeaseId>,
+    /// The size of the first store that applied the command.
+    size_bytes: u64,
 }
 
 /// The model, and its result for each command in the total order.
@@ -69,10 +71,13 @@ impl Order {
                 let ttls = leases.iter().map(|lease| model.leases.get(lease).copied().unwrap_or_default());
                 Ok(Done::Renewed { revision: model.revision(), ttls_seconds: ttls.collect() })
             }
-            Command::Tick | Command::Elapsed { .. } => Ok(Done::Revision(model.revision())),
+            Command::Tick | Command::Elapsed { .. } | Command::Expire { .. } => {
+                Ok(Done::Revision(model.revision()))
+            }
         };
         let leases = model.leases.keys().copied().collect();
-        self.steps.push(Step { response, compacted: model.compacted, revision: model.revision(), leases });
+        let (compacted, revision, size_bytes) = (model.compacted, model.revision(), store.size_bytes());
+        self.steps.push(Step { response, compacted, revision, leases, size_bytes });
         expired
     }
 
@@ -109,6 +114,9 @@ impl Order {
         let actual = (store.contents().compacted(), store.contents().range(&all));
         let expected = (step.compacted, self.model.read(&all, revisions));
         findings.require(STATES, actual == expected, || format!("node {node}: {actual:?}, not {expected:?}"));
+        let (actual, expected) = (store.size_bytes(), step.size_bytes);
+        findings
+            .require(STATES, actual == expected, || format!("node {node}: {actual} bytes, not {expected}"));
         let pairs = self.model.keys_at(step.revision).values();
         let keys_of =
             |lease| pairs.clone().filter(move |pair| pair.lease == Some(lease)).map(|pair| pair.key.clone());

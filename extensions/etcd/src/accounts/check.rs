@@ -101,8 +101,8 @@ impl Accounts {
         command: &Command,
         store: &Store,
     ) -> Result<(), AccountRefusal> {
-        // These commands only advance time.
-        if matches!(command, Command::Tick | Command::Elapsed { .. }) {
+        // These commands only advance time, and only members propose them.
+        if matches!(command, Command::Tick | Command::Elapsed { .. } | Command::Expire { .. }) {
             return Ok(());
         }
         let Some(user) = self.restricted_user(caller)? else { return Ok(()) };

@@ -3,6 +3,7 @@
 mod file;
 mod limits;
 mod ports;
+mod quota;
 mod recovery;
 mod settings;
 mod table;

@@ -150,9 +150,12 @@ impl Settings {
             let flags = flags.with_value("advertise-client-urls", String::new());
             let flags = flags.with_value("initial-advertise-peer-urls", String::new());
             let wal = flags.given("wal-dir").map(|wal| format!("{wal}/{name}")).unwrap_or_default();
-            Self::from_flags(
+            let mut settings = Self::from_flags(
                 &flags.with_value("data-dir", format!("{data}/{name}")).with_value("wal-dir", wal),
-            )
+            )?;
+            // The members share the memory of 1 process.
+            settings.server.quota_bytes.get_or_insert_with(|| ServerConfig::default_quota_bytes() / 3);
+            Ok(settings)
         };
         ports.into_iter().map(member).collect()
     }
@@ -243,6 +246,7 @@ fn server(flags: &Flags, node_config: &NodeConfig) -> Result<ServerConfig, Strin
     let config = ServerConfig::default()
         .election_timeout(node_config.election_timeout_min)
         .token_lifetime(token_lifetime)
+        .quota_bytes(super::quota::parse(flags.value("quota-backend-bytes"))?)
         .bcrypt_cost(
             bcrypt_cost.ok_or_else(|| format!("--bcrypt-cost={cost}: write a number from 4 to 31"))?,
         );

@@ -151,8 +151,8 @@ fn placement_flags_set_node_config() {
 
 #[test]
 fn ignored_flag_or_unknown_variable_only_warns() {
-    let flags = read(&["--quota-backend-bytes=8589934592"], &[("ETCD_SERVICE_HOST", "10.0.0.1")]).unwrap();
-    assert!(flags.warnings[0].contains("--quota-backend-bytes has no effect here"), "{:?}", flags.warnings);
+    let flags = read(&["--max-wals=5"], &[("ETCD_SERVICE_HOST", "10.0.0.1")]).unwrap();
+    assert!(flags.warnings[0].contains("--max-wals has no effect here"), "{:?}", flags.warnings);
     assert!(flags.warnings[1].contains("ETCD_SERVICE_HOST names no flag"), "{:?}", flags.warnings);
 }
 

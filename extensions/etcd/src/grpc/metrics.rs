@@ -1,51 +1,168 @@
-//! [`GrpcMetrics`]: counts the handled calls by method and status code.
+//! [`GrpcMetrics`]: counts and times the calls by method and status code, and counts the clients' traffic.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
-use std::sync::{Mutex, PoisonError};
+use std::pin::Pin;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, ready};
+use std::time::Instant;
 
-use hyper::HeaderMap;
+use bytes::Bytes;
+use hyper::body::{Body as HttpBody, Frame, SizeHint};
+use hyper::{HeaderMap, Response};
+use tonic::body::Body;
 use tonic::{Code, Status};
 
-/// The streaming methods. They are not reported, because their final status is unknown when the call is counted.
-const STREAMS: [&str; 5] = ["RangeStream", "Watch", "LeaseKeepAlive", "Snapshot", "Observe"];
+use crate::grpc::methods::methods;
+use crate::grpc::traffic::{CountedStream, Traffic};
+use crate::metrics::exposition::Exposition;
+use crate::metrics::histogram::Histogram;
+use crate::metrics::lock;
 
-/// The number of calls, by request path and status code.
-#[derive(Default)]
-pub(crate) struct GrpcMetrics(Mutex<BTreeMap<String, BTreeMap<i32, u64>>>);
+/// etcd's buckets for the duration of calls, in seconds.
+const HANDLING_BUCKETS: &[f64] = &[0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
+/// The label `grpc_code` of each status code.
+#[rustfmt::skip] // a table
+const CODES: [&str; 17] = [
+    "OK", "Canceled", "Unknown", "InvalidArgument", "DeadlineExceeded", "NotFound", "AlreadyExists", "PermissionDenied",
+    "ResourceExhausted", "FailedPrecondition", "Aborted", "OutOfRange", "Unimplemented", "Internal", "Unavailable", "DataLoss",
+    "Unauthenticated",
+];
+
+/// The metrics of all gRPC calls. Unknown methods are not counted, because clients could create unlimited label values with them.
+pub(crate) struct GrpcMetrics {
+    /// The labels and the counts of each method, by request path.
+    methods: BTreeMap<String, (String, Arc<Mutex<Counts>>)>,
+    traffic: Arc<Traffic>,
+}
+
+#[derive(Clone)]
+struct Counts {
+    started: u64,
+    /// The number of finished calls, by status code.
+    handled: [u64; CODES.len()],
+    durations: Histogram,
+}
 
 /// Returns the status code in a response's headers. A successful response has its code only in the trailers, so no code means `Ok`.
 pub(crate) fn code_of(headers: &HeaderMap) -> Code {
     headers.get(Status::GRPC_STATUS).map_or(Code::Ok, |code| Code::from_bytes(code.as_bytes()))
 }
 
+impl Default for GrpcMetrics {
+    fn default() -> Self {
+        let methods = methods().map(|(service, method, kind)| {
+            let labels = format!(r#"grpc_method="{method}",grpc_service="{service}",grpc_type="{kind}""#);
+            let counts =
+                Counts { started: 0, handled: [0; CODES.len()], durations: Histogram::new(HANDLING_BUCKETS) };
+            (format!("/{service}/{method}"), (labels, Arc::new(Mutex::new(counts))))
+        });
+        Self { methods: methods.collect(), traffic: Arc::default() }
+    }
+}
+
 impl GrpcMetrics {
-    /// Counts a call. Ignores unknown methods, because clients could create unlimited label values with them.
-    pub(crate) fn record(&self, path: &str, code: Code) {
-        if code == Code::Unimplemented {
-            return;
-        }
-        let mut paths = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        match paths.get_mut(path) {
-            Some(codes) => *codes.entry(code.into()).or_default() += 1,
-            None => drop(paths.insert(path.to_owned(), [(code.into(), 1)].into())),
-        }
+    /// Counts the start of a call to `path`. Returns `None` if `path` is not a method.
+    pub(crate) fn start(&self, path: &str) -> Option<Call> {
+        let (_, counts) = self.methods.get(path)?;
+        lock(counts).started += 1;
+        Some(Call { counts: counts.clone(), started_at: Instant::now(), code: Code::Cancelled })
     }
 
-    /// Appends etcd's metric `grpc_server_handled_total` in Prometheus' text format.
-    pub(crate) fn render(&self, out: &mut String) {
-        out.push_str("# TYPE grpc_server_handled_total counter\n");
-        for (path, codes) in &*self.0.lock().unwrap_or_else(PoisonError::into_inner) {
-            let (service, method) = path.trim_start_matches('/').split_once('/').unwrap_or_default();
-            for (code, calls) in codes.iter().filter(|_| !STREAMS.contains(&method)) {
-                let code = match Code::from(*code) {
-                    Code::Ok => "OK".to_owned(),
-                    Code::Cancelled => "Canceled".to_owned(),
-                    other => format!("{other:?}"),
-                };
-                let labels = format!(r#"grpc_code="{code}",grpc_method="{method}",grpc_service="{service}""#);
-                let _ = writeln!(out, r#"grpc_server_handled_total{{{labels},grpc_type="unary"}} {calls}"#);
+    /// Returns a client's `stream`, with a count of its bytes.
+    pub(crate) fn count_traffic<I>(&self, stream: I) -> CountedStream<I> {
+        CountedStream::new(stream, self.traffic.clone())
+    }
+
+    /// Appends the metrics. As in etcd, the counters exist from the start, so that Prometheus sees the first failure as an increase.
+    pub(crate) fn render(&self, page: &mut Exposition) {
+        let methods: Vec<_> =
+            self.methods.values().map(|(labels, counts)| (labels, lock(counts).clone())).collect();
+        let name = "grpc_server_started_total";
+        page.family(name, "counter", "Calls that have started.");
+        methods.iter().for_each(|(labels, counts)| page.sample(name, labels, counts.started));
+        let name = "grpc_server_handled_total";
+        page.family(name, "counter", "Calls that have finished, successfully or not.");
+        for (labels, counts) in &methods {
+            for (code, calls) in CODES.iter().zip(counts.handled) {
+                page.sample(name, &format!(r#"grpc_code="{code}",{labels}"#), calls);
             }
         }
+        let name = "grpc_server_handling_seconds";
+        page.family(name, "histogram", "Time from the start of a call to the end of its response.");
+        for (labels, counts) in methods.iter().filter(|(_, counts)| counts.started > 0) {
+            counts.durations.render(page, name, labels);
+        }
+        let [received, sent] =
+            [&self.traffic.received, &self.traffic.sent].map(|bytes| bytes.load(Ordering::Relaxed));
+        page.counter(
+            "etcd_network_client_grpc_received_bytes_total",
+            "Bytes received from gRPC clients.",
+            received,
+        );
+        page.counter("etcd_network_client_grpc_sent_bytes_total", "Bytes sent to gRPC clients.", sent);
+    }
+}
+
+/// A call in progress. It counts as finished when it is dropped, and as cancelled unless it has seen a status.
+pub(crate) struct Call {
+    counts: Arc<Mutex<Counts>>,
+    started_at: Instant,
+    code: Code,
+}
+
+impl Call {
+    /// Returns `response`, which finishes the call once its status is sent.
+    pub(crate) fn finish_with(mut self, response: Response<Body>) -> Response<Body> {
+        if response.headers().contains_key(Status::GRPC_STATUS) {
+            self.code = code_of(response.headers());
+            return response;
+        }
+        response.map(|body| Body::new(CallBody { body, call: Some(self) }))
+    }
+}
+
+impl Drop for Call {
+    fn drop(&mut self) {
+        let mut counts = lock(&self.counts);
+        counts.handled[self.code as usize] += 1;
+        counts.durations.record(self.started_at.elapsed());
+    }
+}
+
+/// The body of a response, which finishes its call with the status in the trailers.
+struct CallBody {
+    body: Body,
+    call: Option<Call>,
+}
+
+impl HttpBody for CallBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
+        let code = match &frame {
+            Some(Ok(frame)) => frame.trailers_ref().map(code_of),
+            Some(Err(status)) => Some(status.code()),
+            None => Some(Code::Ok),
+        };
+        if let Some(code) = code
+            && let Some(mut call) = self.call.take()
+        {
+            call.code = code;
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
     }
 }

@@ -2,8 +2,10 @@
 
 pub(crate) mod framing;
 pub(crate) mod key_value;
+mod methods;
 pub(crate) mod metrics;
 pub(crate) mod status;
+mod traffic;
 
 /// Converts to the `int64` of etcd's messages, saturating.
 pub(crate) fn to_i64(number: u64) -> i64 {

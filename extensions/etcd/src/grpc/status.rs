@@ -5,6 +5,7 @@ use quorate::Error;
 use tonic::{Code, Status};
 
 use crate::accounts::AccountRefusal;
+use crate::hex_ids::ids_in_hex;
 use crate::state;
 
 pub(crate) const NO_KEY: &str = "etcdserver: key is not provided";
@@ -14,6 +15,7 @@ pub(crate) const LEASE_PROVIDED: &str = "etcdserver: lease is provided";
 pub(crate) const INVALID_SORT: &str = "etcdserver: invalid sort option";
 pub(crate) const AUTH_FAILED: &str = "etcdserver: authentication failed, invalid user ID or password";
 pub(crate) const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
+const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 const TOO_LARGE: &str = "etcdserver: request is too large";
 
 /// Converts the rejection of a command.
@@ -68,6 +70,7 @@ pub(crate) fn from_store_refusal(refusal: &Refusal) -> Status {
         Refusal::EmptyKey => (Code::InvalidArgument, NO_KEY),
         Refusal::ChangedTwice => (Code::InvalidArgument, "etcdserver: duplicate key given in txn request"),
         Refusal::TooLong { .. } => (Code::InvalidArgument, "etcdserver: too many operations in txn request"),
+        Refusal::NoSpace => (Code::ResourceExhausted, NO_SPACE),
         // etcd has no equivalent errors.
         other => return Status::invalid_argument(format!("etcdserver: {other}")),
     };
@@ -83,9 +86,9 @@ pub(crate) fn from_node_error(error: &Error) -> Status {
         }
         Error::Busy { .. } => too_many_requests(),
         Error::TooLarge { .. } => Status::invalid_argument(TOO_LARGE),
-        Error::StorageFull => Status::resource_exhausted("etcdserver: mvcc: database space exceeded"),
+        Error::StorageFull => Status::resource_exhausted(NO_SPACE),
         Error::Stopped { .. } => stopped(),
-        other => Status::unavailable(format!("etcdserver: {other}")),
+        other => Status::unavailable(ids_in_hex(format!("etcdserver: {other}"))),
     }
 }
 
@@ -116,7 +119,7 @@ pub(crate) fn unexpected_result(done: &Done) -> Status {
 /// Converts the error of a membership change or leadership transfer. A rejection by the leader gets a code that clients do not retry.
 pub(crate) fn from_admin_error(error: &Error) -> Status {
     match error {
-        Error::Refused { reason } => Status::failed_precondition(format!("etcdserver: {reason}")),
+        Error::Refused { reason } => Status::failed_precondition(ids_in_hex(format!("etcdserver: {reason}"))),
         other => from_node_error(other),
     }
 }

@@ -126,10 +126,11 @@ impl Lifecycle {
     ) -> Result<Node<State>, StartError> {
         let Origin { cluster, id, joins, members, .. } = &self.origin;
         let log = FileLog::open_with_config(self.directory.log(), FileLogConfig::default().confirmed(mode))?;
+        let meters = state.watches().meters().clone();
         let builder = Node::builder(cluster.clone(), *id, members.iter().map(|(id, _)| *id), state)
             .config(self.settings.node_config.clone())
-            .storage(log)
-            .transport(transport);
+            .storage(meters.storage(log))
+            .transport(meters.transport(transport));
         let builder = if *joins { builder.join() } else { builder };
         match self.settings.engine {
             EngineChoice::Raft => builder.engine::<Raft>().start(),

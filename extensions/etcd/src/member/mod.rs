@@ -3,7 +3,9 @@
 pub(crate) mod availability;
 mod blocking_pool;
 pub(crate) mod contenders;
+mod expiry;
 mod passwords;
+pub(crate) mod quota;
 pub(crate) mod watch_scheduler;
 
 use std::collections::HashMap;
@@ -67,6 +69,8 @@ struct Shared {
     contenders: Contenders,
     /// Whether this member has seen that leases use measured (monotonic) time instead of log time.
     measures_time: AtomicBool,
+    quota: quota::Quota,
+    expiry: expiry::Expiry,
 }
 
 /// A blocking function that returns the state after the last entry of the member's log.
@@ -104,6 +108,8 @@ impl Member {
             availability,
             contenders: Contenders::default(),
             measures_time: AtomicBool::new(false),
+            quota: quota::Quota::new(config),
+            expiry: expiry::Expiry::default(),
         };
         Self { shared: Arc::new(shared), caller: Caller::Server }
     }
@@ -239,6 +245,7 @@ impl Member {
         if self.caller == Caller::Stranger {
             self.accounts().check_authenticated(&self.caller).map_err(status::from_account_refusal)?;
         }
+        let _in_flight = self.admit(&command).await?;
         let measures_time = &self.shared.measures_time;
         if matches!(command, coordination::Command::Grant { .. }) && !measures_time.load(Ordering::Relaxed) {
             // Switch leases to monotonic time first, or the first lease would start on log time, which follows wall clocks. Members of an
@@ -262,8 +269,9 @@ impl Member {
 
     /// Proposes a command as it is, and converts any error into a gRPC status.
     pub(crate) async fn execute(&self, command: Command) -> Result<Done, Status> {
-        let result =
-            self.shared.node.propose(command).await.map_err(|error| status::from_node_error(&error))?;
+        let result = self.shared.node.propose(command).await;
+        let result = result.inspect_err(|_| self.feeds().meters().count_failed_proposal());
+        let result = result.map_err(|error| status::from_node_error(&error))?;
         result.map_err(|refusal| status::from_command_refusal(&refusal))
     }
 

@@ -6,7 +6,10 @@ mod compaction;
 mod gate;
 mod http;
 mod identity;
+mod metrics;
+mod probes;
 mod protocols;
+mod quota;
 mod timekeeping;
 mod tls;
 
@@ -45,7 +48,7 @@ pub use crate::server::compaction::Retention;
 use crate::server::compaction::compact;
 use crate::server::gate::Gate;
 pub use crate::server::protocols::{PortServices, Protocols};
-use crate::server::timekeeping::{advance_lease_time, advance_token_time};
+use crate::server::timekeeping::{advance_lease_time, advance_token_time, expire_leases};
 pub use crate::server::tls::{PeerTls, PeerTlsConfig, Tls, TlsConfig};
 use crate::services::auth::hashed_password::{self, UserAdd, UserChangePassword};
 use crate::services::kv::{put, range};
@@ -114,6 +117,8 @@ impl Server {
         let member = Member::new(node, watches, config);
         let node = member.node();
         tokio::spawn(node.supervise("the timer of leases", advance_lease_time(member.clone())));
+        tokio::spawn(node.supervise("the expiry of leases", expire_leases(member.clone())));
+        tokio::spawn(node.supervise("the publication of the quota", quota::publish_quota(member.clone())));
         tokio::spawn(node.supervise("the timer of tokens", advance_token_time(member.clone())));
         tokio::spawn(node.supervise("the promotion of new members", promote_periodically(member.clone())));
         Self { member, gate: Gate::default() }
@@ -214,6 +219,7 @@ async fn serve(stream: ByteStream, server: Server, protocols: Protocols, user: O
     // This limit counts over the life of a connection, and late messages of cancelled calls count too.
     http2.max_local_error_reset_streams(None);
     let stopped = stopped(server.member.availability());
+    let stream = server.member.grpc_metrics().count_traffic(stream);
     let service = service_fn(move |request| admit(server.clone(), protocols, user.clone(), request));
     let buffered = BufferedStream::new(stream);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(buffered.clone()), service));
@@ -264,6 +270,20 @@ async fn route(
         let response = http::handle(&member, head.method, head.uri).await;
         return Ok(response.map(|text| Body::new(Full::new(Bytes::from(text)))));
     }
+    let call = member.grpc_metrics().start(request.uri().path());
+    let response = route_grpc(member, user, request).await?;
+    Ok(match call {
+        Some(call) => call.finish_with(response),
+        None => response,
+    })
+}
+
+/// Identifies the caller, and passes the request to its gRPC service.
+async fn route_grpc(
+    member: Member,
+    user: Option<Arc<str>>,
+    request: Request<Incoming>,
+) -> Result<Response<Body>, Infallible> {
     let needs_leader = request.headers().get(NEEDS_LEADER).is_some_and(|value| value == "true");
     if needs_leader && !has_leader(&member.status().borrow()) {
         return Ok(no_leader().into_http());
@@ -312,7 +332,6 @@ async fn route(
         _ => return Ok(Status::unimplemented(format!("unknown service {service}")).into_http()),
     };
     let code = code_of(response.headers());
-    member.grpc_metrics().record(uri.path(), code);
     // The generated services do not name the unknown method.
     if code == Code::Unimplemented && !response.headers().contains_key("grpc-message") {
         let message = format!("unknown method {method} for service {service}");

@@ -1,15 +1,11 @@
-//! Background tasks that advance time in an idle cluster, so that leases and tokens expire.
-
-use std::time::Duration;
+//! Background tasks that end leases, extend tokens, and advance time in an idle cluster.
 
 use coordination::{Command, Ticker};
 use quorate::Error;
 use tokio::time::{Instant, sleep};
 
 use crate::member::{LOCAL, Member};
-
-/// Maximum interval between ticks for token expiry. A token expires late by at most this duration, or 1/10 of its lifetime if that is less.
-const TOKEN_TICK_INTERVAL_MAX: Duration = Duration::from_secs(30);
+use crate::state::{self, State};
 
 /// Proposes the elapsed time for leases until the node stops. The leader does this, and another member takes over if the leader does not.
 pub(crate) async fn advance_lease_time(member: Member) {
@@ -27,14 +23,35 @@ pub(crate) async fn advance_lease_time(member: Member) {
     }
 }
 
-/// Advances the log time, by which tokens expire, until the node stops.
+/// Ends each lease as soon as its TTL has passed, until the node stops. While a member runs an earlier version, the lease clock alone ends
+/// leases.
+pub(crate) async fn expire_leases(member: Member) {
+    let read = |state: &State| state.has_limits().then(|| state.store.clone());
+    while member.status().borrow().stopped.is_none() {
+        // The copy of the store is dropped at once, because writes copy what they share with it.
+        let store = member.read(LOCAL, read).await.unwrap_or_default();
+        let expire = store.and_then(|store| member.poll_lease_timer(&store, leads(&member)));
+        if let Some(expire) = expire
+            && member.node().propose(expire.into()).await.is_ok()
+        {
+            continue;
+        }
+        sleep(Ticker::EVERY).await;
+    }
+}
+
+/// Extends the tokens in use, and advances the log time by which tokens expire, until the node stops.
 pub(crate) async fn advance_token_time(member: Member) {
-    let (mut last_tick, interval) =
-        (Instant::now(), TOKEN_TICK_INTERVAL_MAX.min(member.token_lifetime() / 10));
+    let mut last_tick = Instant::now();
     while member.status().borrow().stopped.is_none() {
         // Sleep only briefly, because this task keeps the node alive.
         sleep(Ticker::EVERY).await;
-        if last_tick.elapsed() >= interval && leads(&member) && member.accounts().is_enabled() {
+        if let Some(extension) = member.take_token_extension().filter(|_| member.feeds().limits().is_enforced)
+        {
+            // After a failure, the next use of each token retries.
+            let _ = member.node().propose(state::Command::ExtendTokens(extension)).await;
+        }
+        if last_tick.elapsed() >= member.token_step() && leads(&member) && member.accounts().is_enabled() {
             last_tick = Instant::now();
             let _ = member.propose(Command::Tick).await;
         }

@@ -77,17 +77,18 @@ impl Lease for Member {
         let read = move |state: &State| {
             let listed = Some(LeaseId(id)).filter(|_| keys);
             state.accounts.check_leases(&caller, listed, &state.store)?;
-            Ok::<_, AccountRefusal>((state.store.lease(LeaseId(id)), state.store.contents().revision()))
+            Ok::<_, AccountRefusal>(state.store.clone())
         };
-        let (found, revision) =
-            self.read(ReadLevel::Linearizable, read).await?.map_err(from_account_refusal)?;
-        let header = self.header(revision);
-        Ok(Response::new(match found {
+        let store = self.read(ReadLevel::Linearizable, read).await?.map_err(from_account_refusal)?;
+        let header = self.header(store.contents().revision());
+        // The lease clock misses the time of elections, and the timer may not have seen the last renewal yet.
+        let measured_seconds = self.lease_seconds_left(&store, LeaseId(id)).unwrap_or(u64::MAX);
+        Ok(Response::new(match store.lease(LeaseId(id)) {
             None => LeaseTimeToLiveResponse { header, id, ttl: -1, ..LeaseTimeToLiveResponse::default() },
             Some(lease) => LeaseTimeToLiveResponse {
                 header,
                 id,
-                ttl: to_i64(lease.left_seconds),
+                ttl: to_i64(lease.left_seconds.min(measured_seconds)),
                 granted_ttl: to_i64(lease.ttl_seconds),
                 keys: if keys { lease.keys } else { Vec::new() },
             },

@@ -10,10 +10,11 @@ use tonic::{Request, Response, Status, async_trait};
 
 use crate::grpc::status::{from_admin_error, from_store_refusal, too_many_requests};
 use crate::grpc::to_i64;
+use crate::hex_ids::ids_in_hex;
 use crate::member::availability::has_leader;
 use crate::member::{LOCAL, Member, VERSION};
 use crate::snapshot::stream_snapshot;
-use crate::state::{Alarm, Command};
+use crate::state::{Alarm, Command, State};
 use crate::wire::alarm_request::AlarmAction;
 use crate::wire::maintenance_server::Maintenance;
 use crate::wire::{
@@ -27,8 +28,7 @@ const ALARMS_MAX: usize = 2048;
 
 #[async_trait]
 impl Maintenance for Member {
-    /// Lists, raises or disarms alarms. Only clients raise alarms, and alarms block nothing: there is no quota, and a
-    /// divergent member stops itself.
+    /// Lists, raises or disarms alarms. The state raises NOSPACE by itself. Only clients raise CORRUPT, because a divergent member stops.
     async fn alarm(&self, request: Request<AlarmRequest>) -> Result<Response<AlarmResponse>, Status> {
         let request = request.into_inner();
         let (action, kind) = (request.action(), request.alarm());
@@ -38,7 +38,7 @@ impl Maintenance for Member {
             self.require_root(LOCAL).await?;
         }
         let requested = Alarm { member: request.member_id, kind: kind.into() };
-        let mut alarms = self.read(ReadLevel::Linearizable, |state| state.alarms.clone()).await?;
+        let mut alarms = self.read(ReadLevel::Linearizable, State::active_alarms).await?;
         match action {
             AlarmAction::Get => {
                 alarms.retain(|alarm| kind == AlarmType::None || alarm.kind == requested.kind);
@@ -61,27 +61,32 @@ impl Maintenance for Member {
     /// Returns this member's status. Works without a leader.
     async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
         self.require_authenticated()?;
-        let contents = self.contents(LOCAL).await?;
+        let read =
+            |state: &State| (state.store.contents().revision(), state.size_bytes(), state.active_alarms());
+        let (revision, size_bytes, alarms) = self.read(LOCAL, read).await?;
         let status = self.status().borrow().clone();
-        let live_bytes = contents.live_bytes();
         let mut errors =
             if has_leader(&status) { Vec::new() } else { vec!["etcdserver: no leader".to_owned()] };
+        // etcd lists its alarms in protobuf's text format.
+        errors
+            .extend(alarms.iter().map(|alarm| format!("memberID:{} alarm:{} ", alarm.member, alarm.name())));
         // Tools treat any error as an unhealthy member, so warnings are omitted.
         let problems = self.node().health_report().await.map(|report| report.problems).unwrap_or_default();
-        errors.extend(problems.iter().filter(|it| it.severity == Severity::Error).map(ToString::to_string));
+        let problems = problems.iter().filter(|it| it.severity == Severity::Error);
+        errors.extend(problems.map(|problem| ids_in_hex(problem.to_string())));
         Ok(Response::new(StatusResponse {
-            header: self.header(contents.revision()),
+            header: self.header(revision),
             version: VERSION.to_owned(),
-            db_size: to_i64(live_bytes + contents.history_bytes()),
+            db_size: to_i64(size_bytes),
             leader: status.leader.map_or(0, |leader| leader.0),
             raft_index: status.commit.0,
             raft_term: status.generation.round,
             raft_applied_index: status.applied.0,
             errors,
-            db_size_in_use: to_i64(live_bytes),
+            db_size_in_use: to_i64(size_bytes),
             is_learner: !status.membership.is_voter(status.node),
             storage_version: "3.6.0".to_owned(),
-            db_size_quota: 0,
+            db_size_quota: to_i64(self.quota_bytes()),
         }))
     }
 

@@ -1,5 +1,8 @@
 //! [`State`]: the replicated state machine, with the store, the accounts, the alarms and the members' names and URLs.
 
+pub(crate) mod quotas;
+pub(crate) mod tokens;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -13,6 +16,11 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::accounts::{AccountChange, AccountRefusal, Accounts, Caller};
+use crate::metrics::Meters;
+use crate::state::quotas::Quotas;
+pub use crate::state::tokens::TokenExtension;
+use crate::state::tokens::{ExtendedTokens, TokenId};
+use crate::wire::AlarmType;
 
 /// Magic of a snapshot without accounts. It is followed by the members, with a length prefix (u32, little-endian), and the store's snapshot.
 const MAGIC: &[u8; 8] = b"QRETCD01";
@@ -21,6 +29,8 @@ const MAGIC: &[u8; 8] = b"QRETCD01";
 const MAGIC_WITH_ACCOUNTS: &[u8; 8] = b"QRETCD02";
 /// Magic of a snapshot with alarms. It is followed by the length-prefixed alarms, and then by either of the other 2 formats.
 const MAGIC_WITH_ALARMS: &[u8; 8] = b"QRETCD03";
+/// Magic of a snapshot with quotas or extended tokens. It is followed by a length-prefixed [`LimitsPart`], and then by any other format.
+const MAGIC_WITH_LIMITS: &[u8; 8] = b"QRETCD05";
 /// Maximum encoded size of the members' announcements.
 const MEMBERS_BYTES_MAX: u32 = 16 << 20;
 /// The state machine version that added accounts.
@@ -31,6 +41,10 @@ const ALARMS: u32 = 2;
 const KEY_REPLACEMENT: u32 = 3;
 /// The state machine version that added transactions of more than 128 operations, and commands of more than 8 MiB.
 const RAISED_LIMITS: u32 = 3;
+/// The state machine version that added quotas, the effect of the NOSPACE alarm, the extension of tokens and the exact expiry of leases.
+const LIMITS: u32 = 3;
+/// The size of an empty state, in bytes. It is the size of etcd's empty database, because `etcdctl` divides by the size.
+const EMPTY_BYTES: u64 = 20 << 10;
 
 /// The replicated [`StateMachine`]: a store with etcd's semantics, the users and roles, the alarms, and each member's name and URLs.
 #[derive(Clone, Default, Debug)]
@@ -38,7 +52,12 @@ pub struct State {
     pub(crate) store: Store,
     pub(crate) members: Members,
     pub(crate) accounts: Arc<Accounts>,
+    /// The alarms that clients have raised.
     pub(crate) alarms: Alarms,
+    quotas: Quotas,
+    tokens: ExtendedTokens,
+    /// The log time of the last applied command.
+    time: LogTime,
     /// The version that the members have agreed on. The node sets it again after each restore.
     version: u32,
     /// Local to this member, not replicated.
@@ -50,6 +69,20 @@ pub struct State {
 struct Published {
     accounts: watch::Sender<Arc<Accounts>>,
     log_time_ms: AtomicU64,
+    store_bytes: AtomicU64,
+    limits: watch::Sender<Arc<Limits>>,
+    tokens: watch::Sender<ExtendedTokens>,
+    meters: Meters,
+}
+
+/// The parts of a [`State`] that decide whether it accepts writes.
+#[derive(Default, Debug)]
+pub(crate) struct Limits {
+    /// Whether all members support quotas. Until then, alarms have no effect on requests.
+    pub(crate) is_enforced: bool,
+    pub(crate) quotas: Quotas,
+    /// The alarms of clients and of the quota.
+    pub(crate) alarms: Alarms,
 }
 
 /// The change feeds of a [`State`] that a [`Server`](crate::Server) subscribes to: key events, accounts and log time.
@@ -73,18 +106,47 @@ impl Feeds {
     pub(crate) fn log_time(&self) -> LogTime {
         LogTime(self.published.log_time_ms.load(Ordering::Relaxed))
     }
+
+    /// Returns [`State::size_bytes`] after the last applied command.
+    pub(crate) fn size_bytes(&self) -> u64 {
+        EMPTY_BYTES + self.published.store_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn limits(&self) -> Arc<Limits> {
+        self.published.limits.borrow().clone()
+    }
+
+    /// Returns the expiry time of `token` in milliseconds of log time, if the token was extended.
+    pub(crate) fn token_ends_ms(&self, token: &TokenId) -> Option<u64> {
+        self.published.tokens.borrow().ends_ms(token)
+    }
+
+    /// Returns the meters whose measurements the server exports.
+    pub fn meters(&self) -> &Meters {
+        &self.published.meters
+    }
 }
 
 type Members = BTreeMap<NodeId, Announcement>;
 type Alarms = BTreeSet<Alarm>;
 
-/// An alarm that a client has raised. It is listed until it is disarmed, and has no other effect.
+/// An alarm. While a NOSPACE alarm is raised, puts and lease grants are rejected. Any alarm fails the endpoint `/health`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Alarm {
     /// The ID of the affected member, or 0 for all members.
     pub member: u64,
     /// The numeric value of its [`AlarmType`](crate::wire::AlarmType).
     pub kind: i32,
+}
+
+impl Alarm {
+    pub(crate) const NO_SPACE: i32 = AlarmType::Nospace as i32;
+    pub(crate) const CORRUPT: i32 = AlarmType::Corrupt as i32;
+
+    /// Returns etcd's name of the alarm's kind.
+    pub(crate) fn name(self) -> &'static str {
+        AlarmType::try_from(self.kind).map_or("UNKNOWN", |kind| kind.as_str_name())
+    }
 }
 
 /// The name and URLs that a member publishes for `member list`.
@@ -116,6 +178,10 @@ pub enum Command {
     Raise(Alarm),
     /// Disarms an alarm.
     Disarm(Alarm),
+    /// Sets a member's quota, in bytes. `None` deletes it, after the member was removed.
+    SetQuota(NodeId, Option<u64>),
+    /// Postpones the expiry of tokens that are in use.
+    ExtendTokens(TokenExtension),
 }
 
 /// The response to a [`Command`].
@@ -152,22 +218,73 @@ impl State {
         self.version >= RAISED_LIMITS
     }
 
+    /// Returns true if all members can apply quotas, extensions of tokens and [`coordination::Command::Expire`].
+    pub(crate) const fn has_limits(&self) -> bool {
+        self.version >= LIMITS
+    }
+
+    /// Returns the size that the quota limits, in bytes. It is the same on all members.
+    pub(crate) fn size_bytes(&self) -> u64 {
+        EMPTY_BYTES + self.store.size_bytes()
+    }
+
+    /// Returns the alarms of clients and of the quota.
+    pub(crate) fn active_alarms(&self) -> Alarms {
+        self.alarms.iter().copied().chain(self.quotas.alarm()).collect()
+    }
+
+    /// Returns true if a NOSPACE alarm rejects all puts and lease grants.
+    pub(crate) fn refuses_writes(&self) -> bool {
+        let is_raised_by_client =
+            self.has_limits() && self.alarms.iter().any(|it| it.kind == Alarm::NO_SPACE);
+        is_raised_by_client || self.quotas.alarm().is_some()
+    }
+
+    fn publish_limits(&self) {
+        let limits = Limits {
+            is_enforced: self.has_limits(),
+            quotas: self.quotas.clone(),
+            alarms: self.active_alarms(),
+        };
+        self.published.limits.send_replace(limits.into());
+    }
+
     fn apply_to_store(
         &mut self,
         at: ApplyContext,
         caller: &Caller,
         command: coordination::Command,
     ) -> Answer {
-        if let Err(refusal) = self.accounts.check(caller, &command, &self.store) {
-            // A rejected command still advances time, so that leases expire.
-            let _ = self.store.apply(at, coordination::Command::Tick);
-            return Err(Refusal::Account(refusal));
-        }
-        if self.has_raised_limits() {
+        let alarm = self.quotas.alarm();
+        let answer = match self.admit(caller, &command) {
             // The proposing member has checked its own limit, which other members may not share.
-            return self.store.apply_with_limit(at, command, usize::MAX).map_err(Refusal::Store);
+            Ok(()) if self.has_raised_limits() => {
+                self.store.apply_with_limit(at, command, usize::MAX).map_err(Refusal::Store)
+            }
+            Ok(()) => self.store.apply(at, command).map_err(Refusal::Store),
+            Err(refusal) => {
+                // A rejected command still advances time, so that leases expire.
+                let _ = self.store.apply(at, coordination::Command::Tick);
+                Err(refusal)
+            }
+        };
+        let store_bytes = self.store.size_bytes();
+        self.published.store_bytes.store(store_bytes, Ordering::Relaxed);
+        self.quotas.clear_if_room(EMPTY_BYTES + store_bytes);
+        if self.quotas.alarm() != alarm {
+            self.publish_limits();
         }
-        self.store.apply(at, command).map_err(Refusal::Store)
+        answer
+    }
+
+    /// Checks the caller's permissions, and then the quota.
+    fn admit(&mut self, caller: &Caller, command: &coordination::Command) -> Result<(), Refusal> {
+        self.accounts.check(caller, command, &self.store).map_err(Refusal::Account)?;
+        let added_bytes = command.added_bytes_max();
+        if added_bytes > 0 && (self.refuses_writes() || !self.quotas.admit(self.size_bytes(), added_bytes)) {
+            return Err(Refusal::Store(coordination::Refusal::NoSpace));
+        }
+        Ok(())
     }
 
     fn change_accounts(&mut self, caller: &Caller, change: AccountChange) -> Result<(), AccountRefusal> {
@@ -184,6 +301,7 @@ impl StateMachine for State {
     type Snapshot = StateSnapshot;
 
     fn apply(&mut self, at: ApplyContext, command: Command) -> Answer {
+        self.time = at.time;
         self.published.log_time_ms.store(at.time.0, Ordering::Relaxed);
         match command {
             Command::Store(command) => self.apply_to_store(at, &Caller::Nobody, command),
@@ -194,10 +312,23 @@ impl StateMachine for State {
             }
             Command::Raise(alarm) => {
                 self.alarms.insert(alarm);
+                self.publish_limits();
                 Ok(Done::Revision(self.store.contents().revision()))
             }
             Command::Disarm(alarm) => {
                 self.alarms.remove(&alarm);
+                self.quotas.disarm(alarm);
+                self.publish_limits();
+                Ok(Done::Revision(self.store.contents().revision()))
+            }
+            Command::SetQuota(member, bytes) => {
+                self.quotas.set(member, bytes);
+                self.publish_limits();
+                Ok(Done::Revision(self.store.contents().revision()))
+            }
+            Command::ExtendTokens(extension) => {
+                self.tokens.extend(&extension, at.time);
+                self.published.tokens.send_replace(self.tokens.clone());
                 Ok(Done::Revision(self.store.contents().revision()))
             }
             Command::Announce(member, announcement) => {
@@ -216,14 +347,20 @@ impl StateMachine for State {
 
     fn snapshot(&self) -> StateSnapshot {
         let (members, accounts) = (self.members.clone(), self.accounts.clone());
-        StateSnapshot { store: self.store.snapshot(), members, accounts, alarms: self.alarms.clone() }
+        let limits = (self.quotas.clone(), self.tokens.clone(), self.time);
+        StateSnapshot { store: self.store.snapshot(), members, accounts, alarms: self.alarms.clone(), limits }
     }
 
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
-        let (alarms, accounts, members) = read_header(from)?;
+        let ((quotas, tokens, time), alarms, accounts, members) = read_header(from)?;
         self.store.restore(from)?;
         (self.alarms, self.accounts, self.members) = (alarms, accounts.into(), members);
+        (self.quotas, self.tokens, self.time) = (quotas, ExtendedTokens::from_list(&tokens), time);
         self.published.accounts.send_replace(self.accounts.clone());
+        self.published.tokens.send_replace(self.tokens.clone());
+        self.published.log_time_ms.fetch_max(time.0, Ordering::Relaxed);
+        self.published.store_bytes.store(self.store.size_bytes(), Ordering::Relaxed);
+        self.publish_limits();
         Ok(())
     }
 
@@ -237,6 +374,7 @@ impl StateMachine for State {
 
     fn version_agreed(&mut self, version: u32) {
         self.version = version;
+        self.publish_limits();
     }
 
     fn version_needed(command: &Command) -> u32 {
@@ -248,6 +386,9 @@ impl StateMachine for State {
             {
                 RAISED_LIMITS
             }
+            Command::SetQuota(..)
+            | Command::ExtendTokens(_)
+            | Command::Store(coordination::Command::Expire { .. }) => LIMITS,
             Command::As(..) | Command::Account(..) => ACCOUNTS,
             Command::Raise(_)
             | Command::Disarm(_)
@@ -267,7 +408,9 @@ impl StateMachine for State {
         let accounts = if self.accounts.is_untouched() { 0 } else { digest(encoded(&*self.accounts)) };
         let alarms = if self.alarms.is_empty() { 0 } else { digest(encoded(&self.alarms)) };
         let parts = digest(encoded(&self.members)).wrapping_add(accounts << 32).wrapping_add(alarms << 16);
-        Some(self.store.digest()?.wrapping_add(parts))
+        let quotas = if self.quotas.is_empty() { 0 } else { digest(encoded(&self.quotas)) };
+        let limits = (quotas << 8).wrapping_add(self.tokens.digest());
+        Some(self.store.digest()?.wrapping_add(parts).wrapping_add(limits))
     }
 }
 
@@ -278,10 +421,20 @@ pub struct StateSnapshot {
     members: Members,
     accounts: Arc<Accounts>,
     alarms: Alarms,
+    limits: (Quotas, ExtendedTokens, LogTime),
 }
+
+/// The quotas, the extended tokens, and the log time by which a restarted member checks tokens until it applies a command.
+type LimitsPart = (Quotas, Vec<(TokenId, u64)>, LogTime);
 
 impl Snapshot for StateSnapshot {
     fn write_to(self, out: &mut dyn Write) -> io::Result<()> {
+        let (quotas, tokens, time) = self.limits;
+        let tokens = tokens.to_list();
+        if !quotas.is_empty() || !tokens.is_empty() {
+            out.write_all(MAGIC_WITH_LIMITS)?;
+            write_part::<LimitsPart>(&(quotas, tokens, time), out)?;
+        }
         if !self.alarms.is_empty() {
             out.write_all(MAGIC_WITH_ALARMS)?;
             write_part(&self.alarms, out)?;
@@ -303,16 +456,21 @@ fn encoded(part: &impl Payload) -> io::Result<BytesMut> {
     Ok(bytes)
 }
 
-fn write_part(part: &impl Payload, out: &mut dyn Write) -> io::Result<()> {
+fn write_part<T: Payload>(part: &T, out: &mut dyn Write) -> io::Result<()> {
     let part = encoded(part)?;
     out.write_all(&u32::try_from(part.len()).map_err(io::Error::other)?.to_le_bytes())?;
     out.write_all(&part)
 }
 
 /// Reads the parts of a snapshot that precede the store.
-fn read_header(from: &mut dyn Read) -> Result<(Alarms, Accounts, Members), Failure> {
+fn read_header(from: &mut dyn Read) -> Result<(LimitsPart, Alarms, Accounts, Members), Failure> {
     let mut magic = [0; MAGIC.len()];
     from.read_exact(&mut magic)?;
+    let mut limits = LimitsPart::default();
+    if &magic == MAGIC_WITH_LIMITS {
+        limits = read_part(from, u32::MAX)?;
+        from.read_exact(&mut magic)?;
+    }
     let mut alarms = Alarms::new();
     if &magic == MAGIC_WITH_ALARMS {
         alarms = read_part(from, u32::MAX)?;
@@ -324,7 +482,7 @@ fn read_header(from: &mut dyn Read) -> Result<(Alarms, Accounts, Members), Failu
         _ => return Err(Failure("the snapshot was not written by quorate-etcd".to_owned())),
     };
     accounts.recompute_derived();
-    Ok((alarms, accounts, read_part(from, MEMBERS_BYTES_MAX)?))
+    Ok((limits, alarms, accounts, read_part(from, MEMBERS_BYTES_MAX)?))
 }
 
 fn read_part<T: Payload>(from: &mut dyn Read, bytes_max: u32) -> Result<T, Failure> {

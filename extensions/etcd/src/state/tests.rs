@@ -140,3 +140,93 @@ fn timer_of_store_ends_expired_leases_despite_accounts() {
     state.apply(at, command).unwrap();
     assert_eq!(state.store.leases().count(), 0);
 }
+
+const AT: ApplyContext = ApplyContext { index: Index(3), offset: 0, time: LogTime(0) };
+const NO_SPACE: Answer = Err(Refusal::Store(coordination::Refusal::NoSpace));
+
+fn put(state: &mut State, bytes: usize) -> Answer {
+    let put = Transaction::new().then(Put::new("a", vec![0; bytes]));
+    state.apply(AT, coordination::Command::Transaction(put).into())
+}
+
+fn restored(state: &State) -> State {
+    let mut restored = State::default();
+    restored.restore(&mut &written(state)[..]).unwrap();
+    restored.version_agreed(state.version);
+    assert_eq!((restored.digest(), restored.size_bytes()), (state.digest(), state.size_bytes()));
+    restored
+}
+
+/// Returns a state whose history has filled the quota of member 2, which is the lowest quota.
+fn full() -> State {
+    let mut state = State::default();
+    state.version_agreed(LIMITS);
+    for (member, bytes) in [(1, 1 << 30), (2, 1 << 20)] {
+        state.apply(AT, Command::SetQuota(NodeId(member), Some(bytes))).unwrap();
+    }
+    assert_eq!(put(&mut state, 1 << 20), NO_SPACE);
+    assert!(state.active_alarms().is_empty(), "a large write alone raises no alarm");
+    assert!((0..200).any(|_| put(&mut state, 10_000) == NO_SPACE));
+    assert!((1_000_000..=1 << 20).contains(&state.size_bytes()));
+    assert_eq!(state.active_alarms(), [Alarm { member: 2, kind: Alarm::NO_SPACE }].into());
+    state
+}
+
+#[test]
+fn quota_exceeded_rejects_puts_and_grants_until_compaction() {
+    let mut state = restored(&full());
+    assert_eq!(put(&mut state, 0), NO_SPACE);
+    assert_eq!(
+        state.apply(AT, coordination::Command::Grant { lease: None, ttl_seconds: 9 }.into()),
+        NO_SPACE
+    );
+    let delete = Transaction::new().then(coordination::Delete::new("a"));
+    state.apply(AT, coordination::Command::Transaction(delete).into()).unwrap();
+    state.apply(AT, coordination::Command::Compact(coordination::Revision(4)).into()).unwrap();
+    assert_eq!(put(&mut state, 0), NO_SPACE, "too little was freed");
+    state.apply(AT, coordination::Command::Compact(state.store.contents().revision()).into()).unwrap();
+    assert!(state.watches().limits().alarms.is_empty());
+    put(&mut state, 10_000).unwrap();
+}
+
+#[test]
+fn quota_alarm_clears_if_disarmed_or_lowest_quota_rises() {
+    let disarm = Command::Disarm(Alarm { member: 2, kind: Alarm::NO_SPACE });
+    for (command, is_cleared, has_room) in [
+        (disarm, true, false),
+        (Command::SetQuota(NodeId(1), Some(2 << 30)), false, false),
+        (Command::SetQuota(NodeId(2), Some(2 << 20)), true, true),
+        (Command::SetQuota(NodeId(2), None), true, true),
+    ] {
+        let mut state = full();
+        state.apply(AT, command.clone()).unwrap();
+        assert_eq!(state.active_alarms().is_empty(), is_cleared, "{command:?}");
+        assert_eq!((put(&mut state, 10_000).is_ok(), state.active_alarms().is_empty()), (has_room, has_room));
+    }
+}
+
+#[test]
+fn alarm_of_client_rejects_puts_once_all_members_are_upgraded() {
+    let mut state = State::default();
+    state.version_agreed(ALARMS);
+    state.apply(AT, Command::Raise(Alarm { member: 0, kind: Alarm::NO_SPACE })).unwrap();
+    put(&mut state, 1).unwrap();
+    state.version_agreed(LIMITS);
+    assert_eq!(put(&mut state, 1), NO_SPACE);
+}
+
+#[test]
+fn token_extension_survives_restore_and_revives_no_token() {
+    let mut state = State::default();
+    let extend = |state: &mut State, time, tokens| {
+        let extension = TokenExtension { tokens, lifetime_ms: 5_000 };
+        state.apply(ApplyContext { time: LogTime(time), ..AT }, Command::ExtendTokens(extension)).unwrap();
+    };
+    extend(&mut state, 10_000, vec![([1; 16], 9_900), ([2; 16], 5_000)]);
+    let mut state = restored(&state);
+    let feeds = state.watches();
+    assert_eq!([[1; 16], [2; 16]].map(|token| feeds.token_ends_ms(&token)), [Some(15_000), None]);
+    assert_eq!(feeds.log_time(), LogTime(10_000));
+    extend(&mut state, 20_000, vec![([1; 16], 15_000)]);
+    assert_eq!(feeds.token_ends_ms(&[1; 16]), None);
+}

@@ -4,7 +4,9 @@
 
 mod deployments;
 mod joining;
+mod limits;
 mod logs;
+mod monitoring;
 mod processes;
 mod recovery;
 mod snapshots;

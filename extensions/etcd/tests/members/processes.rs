@@ -208,6 +208,11 @@ impl Cluster {
 
     /// Waits until a member's metrics port is open, and returns the response to `GET /metrics`.
     pub(crate) async fn metrics(&self, id: usize) -> String {
+        self.get(id, "/metrics").await
+    }
+
+    /// Waits until a member's metrics port is open, and returns the response to a `GET` of `path`.
+    pub(crate) async fn get(&self, id: usize, path: &str) -> String {
         let begin = Instant::now();
         let mut stream = loop {
             match TcpStream::connect(("127.0.0.1", self.metrics_ports[id - 1])).await {
@@ -215,7 +220,8 @@ impl Cluster {
                 connected => break connected.unwrap(),
             }
         };
-        stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").await.unwrap();
+        let request = format!("GET {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.unwrap();
         let mut shown = String::new();
         timeout(TIMEOUT, stream.read_to_string(&mut shown)).await.unwrap().unwrap();
         shown

@@ -1,5 +1,6 @@
 //! Unit tests of the store: revisions, transactions, compaction and snapshots.
 
+mod lease_timer;
 mod leases;
 mod model;
 
@@ -259,4 +260,23 @@ fn snapshot_truncated_or_with_trailing_bytes_is_rejected() {
     }
     bytes.push(0);
     Store::proofread(0, &mut &bytes[..]).unwrap_err();
+}
+
+#[test]
+fn size_counts_history_until_compaction_on_every_replica() {
+    let mut log = Log::default();
+    log.put("a", "1");
+    let first = log.store.size_bytes();
+    for _ in 0..1_000 {
+        let put = Command::Transaction(Transaction::new().then(Put::new("a", "1")));
+        let (before, added_bytes_max) = (log.store.size_bytes(), put.added_bytes_max());
+        log.apply(put).unwrap();
+        assert!((before + 1..=before + added_bytes_max).contains(&log.store.size_bytes()));
+    }
+    log.apply(Command::Compact(log.store.contents().revision())).unwrap();
+    assert!(log.store.contents().replaced_count() > 500, "most of the history is not reclaimed yet");
+    assert!(log.store.size_bytes() < 2 * first);
+    assert_eq!(restored(&log.store).size_bytes(), log.store.size_bytes());
+    log.transact(Transaction::new().then(Put::new("b", vec![0; 1 << 20])));
+    assert_eq!(log.store.contents().replaced_count(), 1, "a large value reclaims as much as it adds");
 }

@@ -259,8 +259,7 @@ impl Member {
             return Err(Status::invalid_argument(AUTH_FAILED));
         };
         let accounts = self.accounts_for_signing().await?;
-        let lifetime_ms = u64::try_from(self.token_lifetime().as_millis()).unwrap_or(u64::MAX);
-        let ends_ms = self.feeds().log_time().0.saturating_add(lifetime_ms);
+        let ends_ms = self.feeds().log_time().0.saturating_add(self.token_validity_ms());
         let claims = Claims { user: name, since, revision: accounts.revision(), ends_ms };
         // If authentication was disabled and enabled again meanwhile, the key differs. The token is then rejected, and the client logs in again.
         claims
@@ -280,9 +279,20 @@ impl Member {
         }
         let Ok(Some(accounts)) = self.accounts_for_tokens().await else { return Caller::Stranger };
         match token {
-            Some(token) => token.caller(self.node().cluster().as_str(), &accounts, self.feeds().log_time()),
+            Some(token) => self.use_token(token, &accounts),
             None if accounts.is_enabled() => Caller::Stranger,
             None => Caller::Nobody,
         }
+    }
+
+    /// Returns the caller that `token` identifies. Keeps the token from expiring, unless it is invalid or revoked.
+    fn use_token(&self, mut token: Token, accounts: &Accounts) -> Caller {
+        let (id, now) = (token.id(), self.feeds().log_time());
+        let ends_ms = token.extend(self.feeds().token_ends_ms(&id));
+        let caller = token.caller(self.node().cluster().as_str(), accounts, now);
+        if accounts.is_enabled() && accounts.check_authenticated(&caller).is_ok() {
+            self.record_token_use(id, ends_ms);
+        }
+        caller
     }
 }

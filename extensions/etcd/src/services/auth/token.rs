@@ -1,4 +1,4 @@
-//! [`Token`]: the credential that a client sends after its login. Tokens are stateless, so every member can verify them.
+//! [`Token`]: the credential that a client sends after its login. Tokens are signed, so every member can verify them.
 
 use std::fmt::Write;
 
@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 
 use crate::accounts::{Accounts, Caller};
+use crate::state::tokens::TokenId;
 
 /// Length of a token's HMAC-SHA256 signature.
 const SIGNATURE_BYTES: usize = 32;
@@ -29,7 +30,7 @@ pub(crate) struct Claims {
     pub(crate) since: u64,
     /// The revision of the accounts when the token was issued. A member with an older revision catches up before it verifies the token.
     pub(crate) revision: u64,
-    /// The log time after which the token has expired.
+    /// The log time after which the token has expired, unless it was extended.
     pub(crate) ends_ms: u64,
 }
 
@@ -62,6 +63,17 @@ impl Token {
 
     pub(crate) const fn revision(&self) -> u64 {
         self.claims.revision
+    }
+
+    /// Returns the ID under which the token is extended.
+    pub(crate) fn id(&self) -> TokenId {
+        self.signature.first_chunk().copied().unwrap_or_default()
+    }
+
+    /// Raises the expiry time to that of an extension, and returns the resulting expiry time.
+    pub(crate) fn extend(&mut self, ends_ms: Option<u64>) -> u64 {
+        self.claims.ends_ms = self.claims.ends_ms.max(ends_ms.unwrap_or_default());
+        self.claims.ends_ms
     }
 
     /// Verifies the signature and the expiry, and returns the caller. Each request later checks that the user and its password are unchanged.

@@ -1,0 +1,168 @@
+//! [`MeteredTransport`]: a transport that measures the traffic, the failures and the round trips of each peer.
+//!
+//! A round trip is the time from the query of a health check to the peer's report. The node runs a check every 2 s.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, ready};
+use std::time::Instant;
+
+use consensus_api::StoreId;
+use quorate::NodeId;
+use quorate::health::Findings;
+use quorate::transport::{
+    ConnectionState, Frame, Identity, Lane, PeerConnection, SendError, Transport, TransportError,
+    TransportEvent,
+};
+
+use crate::metrics::exposition::Exposition;
+use crate::metrics::histogram::Histogram;
+use crate::metrics::lock;
+
+/// etcd's buckets for round trips, in seconds.
+const ROUND_TRIP_BUCKETS: &[f64] = &[
+    0.0001, 0.0002, 0.0004, 0.0008, 0.0016, 0.0032, 0.0064, 0.0128, 0.0256, 0.0512, 0.1024, 0.2048, 0.4096,
+    0.8192, 1.6384, 3.2768,
+];
+/// The first byte of a health query and of a health report. The protocol between members pins both.
+const HEALTH_QUERY: u8 = 23;
+const HEALTH_REPORT: u8 = 24;
+
+/// The measurements of each peer.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Peers(BTreeMap<NodeId, Peer>);
+
+#[derive(Clone, Debug)]
+struct Peer {
+    sent_bytes: u64,
+    received_bytes: u64,
+    send_failures: u64,
+    round_trips: Histogram,
+    /// The ID of the last health check, and the time of its first query until a report has arrived.
+    check: Option<([u8; 8], Option<Instant>)>,
+}
+
+/// Returns the ID of the health check that `frame` belongs to, if the frame is a message of this `kind`.
+fn health_check_id(frame: &Frame, kind: u8) -> Option<[u8; 8]> {
+    frame.head.last_chunk().copied().filter(|_| frame.head.first() == Some(&kind))
+}
+
+impl Peers {
+    fn peer(&mut self, node: NodeId) -> &mut Peer {
+        self.0.entry(node).or_insert_with(|| {
+            let round_trips = Histogram::new(ROUND_TRIP_BUCKETS);
+            Peer { sent_bytes: 0, received_bytes: 0, send_failures: 0, round_trips, check: None }
+        })
+    }
+
+    pub(super) fn render(&self, page: &mut Exposition) {
+        let mut counter = |name, help, label, value: fn(&Peer) -> u64| {
+            page.family(name, "counter", help);
+            for (node, peer) in &self.0 {
+                page.sample(name, &format!(r#"{label}="{:x}""#, node.0), value(peer));
+            }
+        };
+        counter("etcd_network_peer_sent_bytes_total", "Bytes sent to a peer.", "To", |it| it.sent_bytes);
+        counter("etcd_network_peer_received_bytes_total", "Bytes received from a peer.", "From", |it| {
+            it.received_bytes
+        });
+        let help = "Messages that could not be sent to a peer.";
+        counter("etcd_network_peer_sent_failures_total", help, "To", |it| it.send_failures);
+        let name = "etcd_network_peer_round_trip_time_seconds";
+        page.family(name, "histogram", "Time from a health query to the peer's response.");
+        for (node, peer) in &self.0 {
+            peer.round_trips.render(page, name, &format!(r#"To="{:x}""#, node.0));
+        }
+    }
+}
+
+/// Forwards every call to `transport`, and measures the frames.
+pub(super) struct MeteredTransport<T> {
+    transport: T,
+    peers: Arc<Mutex<Peers>>,
+}
+
+impl<T> MeteredTransport<T> {
+    pub(super) const fn new(transport: T, peers: Arc<Mutex<Peers>>) -> Self {
+        Self { transport, peers }
+    }
+}
+
+#[warn(clippy::missing_trait_methods, reason = "a default method would hide the method of the wrapped value")]
+impl<T: Transport> Transport for MeteredTransport<T> {
+    fn send(&mut self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
+        let (bytes, query) = (frame.len() as u64, health_check_id(&frame, HEALTH_QUERY));
+        let (sent, mut peers) = (self.transport.send(to, lane, frame), lock(&self.peers));
+        let peer = peers.peer(to);
+        if sent.is_err() {
+            peer.send_failures += 1;
+            return sent;
+        }
+        peer.sent_bytes += bytes;
+        if let Some(id) = query.filter(|id| peer.check.is_none_or(|(last, _)| last != *id)) {
+            peer.check = Some((id, Some(Instant::now())));
+        }
+        sent
+    }
+
+    fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
+        let event = ready!(self.transport.poll_arrival(cx));
+        if let TransportEvent::Frame { from, frame } = &event {
+            let mut peers = lock(&self.peers);
+            let peer = peers.peer(*from);
+            peer.received_bytes += frame.len() as u64;
+            if let Some((id, asked_at)) = &mut peer.check
+                && health_check_id(frame, HEALTH_REPORT) == Some(*id)
+                && let Some(asked_at) = asked_at.take()
+            {
+                peer.round_trips.record(asked_at.elapsed());
+            }
+        }
+        Poll::Ready(event)
+    }
+
+    /// Counts a failure for each unreachable peer. The node sends no health query to such a peer, while etcd would send and fail.
+    fn check_health(&self, findings: &mut Findings) {
+        for connection in self.transport.peers().iter().filter(|it| it.reach == ConnectionState::Closed) {
+            lock(&self.peers).peer(connection.peer).send_failures += 1;
+        }
+        self.transport.check_health(findings);
+    }
+
+    fn forget(&self, node: NodeId) {
+        lock(&self.peers).0.remove(&node);
+        self.transport.forget(node);
+    }
+
+    fn attach(&mut self, identity: &Identity) -> Result<(), TransportError> {
+        self.transport.attach(identity)
+    }
+
+    fn frame_bytes_max(&self) -> usize {
+        self.transport.frame_bytes_max()
+    }
+
+    fn set_address(&self, node: NodeId, address: &str) {
+        self.transport.set_address(node, address);
+    }
+
+    fn suggest_address(&self, node: NodeId, address: &str) {
+        self.transport.suggest_address(node, address);
+    }
+
+    fn check_address(&self, address: &str) -> Result<String, TransportError> {
+        self.transport.check_address(address)
+    }
+
+    fn advertised_address(&self) -> Option<String> {
+        self.transport.advertised_address()
+    }
+
+    fn set_store(&self, node: NodeId, store: Option<StoreId>) {
+        self.transport.set_store(node, store);
+    }
+
+    fn peers(&self) -> Vec<PeerConnection> {
+        self.transport.peers()
+    }
+}
