@@ -1,6 +1,8 @@
-//! Generates the messages and services of etcd's API from the files in `proto`.
+//! Generates the messages and services of etcd's API from the files in `proto`, and their descriptors for the JSON gateway.
 
 use std::error::Error;
+use std::path::Path;
+use std::{env, fs};
 
 const FILES: [&str; 5] = ["etcdserver.proto", "auth.proto", "lock.proto", "election.proto", "health.proto"];
 /// Messages that contain passwords or tokens. `src/wire.rs` gives them a redacted `Debug` implementation.
@@ -9,11 +11,20 @@ const SECRET: [&str; 4] =
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=proto");
-    let mut descriptors = protox::compile(FILES, ["proto"])?;
+    let mut compiler = protox::Compiler::new(["proto"])?;
+    compiler.include_imports(true).open_files(FILES)?;
+    fs::write(
+        Path::new(&env::var("OUT_DIR")?).join("descriptors.bin"),
+        compiler.encode_file_descriptor_set(),
+    )?;
+    let mut descriptors = compiler.file_descriptor_set();
     // Range, Put and Watch are implemented without tonic's generated servers, in `src/services`. A generated method would encode each
     // response as a whole (Range, Watch), and wait for the end of the request stream (Put).
     for file in &mut descriptors.file {
-        file.source_code_info = None; // it refers to methods by position, which the removals shift
+        // The structs were released without this field, and programs construct them.
+        file.message_type
+            .iter_mut()
+            .for_each(|message| message.field.retain(|field| field.name() != "hashed_password"));
         file.service.retain(|service| service.name() != "Watch");
         file.service
             .iter_mut()

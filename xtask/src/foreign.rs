@@ -19,6 +19,25 @@ pub(crate) fn etcd_clients(project: &Project) -> Result<()> {
     Ok(cmd!(sh, "extensions/etcd/compat/run --program {programs}/quorate-etcd").run()?)
 }
 
+/// Compares quorate-etcd with etcd 3.5 and its etcdctl, from Debian 13.
+pub(crate) fn etcd_3_5(project: &Project) -> Result<()> {
+    let (sh, directory) = (project.shell()?, project.target().join("tools/etcd-3.5"));
+    require(&sh, &["curl"])?;
+    run_skippable(cmd!(sh, "extensions/etcd/compat/unpack-etcd trixie {directory}"))?;
+    let TestBuild { sh, programs, .. } = TestBuild::new(project)?;
+    sh.set_var("PATH", format!("{directory}/usr/bin:{}", sh.var("PATH")?));
+    let parts = ["tour", "calls", "gateway", "snapshots", "aetcd", "etcd3"];
+    Ok(cmd!(sh, "extensions/etcd/compat/run --program {programs}/quorate-etcd {parts...}").run()?)
+}
+
+/// Runs Patroni and PostgreSQL on quorate-etcd, without and with authentication.
+pub(crate) fn patroni(project: &Project) -> Result<()> {
+    let TestBuild { sh, programs, .. } = TestBuild::new(project)?;
+    let script = || cmd!(sh, "extensions/etcd/compat/patroni --program {programs}/quorate-etcd");
+    run_skippable(script())?;
+    run_skippable(script().arg("--auth"))
+}
+
 /// Runs Kubernetes on quorate-etcd.
 pub(crate) fn kubernetes(project: &Project) -> Result<()> {
     let TestBuild { sh, programs, .. } = TestBuild::new(project)?;

@@ -76,6 +76,8 @@ const STEPS: &[Step] = &[
     step(Full, Foreground, "install", outside::install, "`cargo install --git` of quorate-kv"),
     step(Full, Foreground, "redis-clients", foreign::redis_clients, "redis-py, node-redis and ioredis against quorate-kv"),
     step(Full, Foreground, "etcd-clients", foreign::etcd_clients, "etcdctl and 3 client libraries against quorate-etcd and etcd"),
+    step(Full, Foreground, "etcd-3.5", foreign::etcd_3_5, "etcdctl, 2 client libraries and the JSON gateway against quorate-etcd and etcd 3.5"),
+    step(Full, Foreground, "patroni", foreign::patroni, "Patroni and PostgreSQL fail over while a member of quorate-etcd is down"),
     step(Full, Foreground, "kubernetes", foreign::kubernetes, "Kubernetes on members of quorate-etcd that are killed and paused"),
     step(Full, Foreground, "benchmarks", bench::ours, "each benchmark of the workspace runs briefly"),
     step(Full, Foreground, "benchmarks-peers", bench::peers, "each comparison with another library runs briefly"),

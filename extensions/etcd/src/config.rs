@@ -23,6 +23,12 @@ options! {
         /// The maximum memory of the keys, the history and the leases. The lowest quota of all members applies. `None` selects
         /// [`default_quota_bytes`](Self::default_quota_bytes), and `u64::MAX` disables the quota.
         quota_bytes: Option<u64> = [None] in [1 ..],
+        /// Whether client ports serve the JSON gateway under `/v3/`.
+        grpc_gateway: bool = [true] in [any],
+        /// The origins whose web pages may read the gateway's responses. An empty list, or the entry `*`, allows all origins.
+        cors_origins: Vec<String> = [Vec::new()] in [any],
+        /// The host names under which the gateway serves requests without TLS. An empty list, or the entry `*`, allows all names.
+        host_whitelist: Vec<String> = [Vec::new()] in [any],
     }
     ignored { busy_poll: bool = true, }
 }

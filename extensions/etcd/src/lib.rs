@@ -32,6 +32,7 @@
 //!
 //! The module `server` accepts connections and routes requests to `services`. These share a `member`, which wraps the node, and the
 //! framing and errors in `grpc`. `state` and `accounts` are the state machine, and `snapshot` converts it to and from etcd's file format.
+//! `gateway` translates JSON requests into calls of the same services.
 //!
 //! The store has etcd's semantics, so this crate only translates: messages into commands and queries, and errors into etcd's codes and
 //! texts, which clients compare exactly.
@@ -39,6 +40,7 @@
 mod accounts;
 mod compat;
 mod config;
+mod gateway;
 mod grpc;
 mod hex_ids;
 mod member;

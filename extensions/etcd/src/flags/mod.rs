@@ -1,6 +1,7 @@
 //! Parses etcd's flags: with 1 or 2 dashes, with `=` or a space, or as environment variables such as `ETCD_NAME`, or from a file.
 
 mod file;
+mod gateway;
 mod limits;
 mod ports;
 mod quota;

@@ -251,7 +251,7 @@ fn server(flags: &Flags, node_config: &NodeConfig) -> Result<ServerConfig, Strin
             bcrypt_cost.ok_or_else(|| format!("--bcrypt-cost={cost}: write a number from 4 to 31"))?,
         );
     config.check().map_err(|error| format!("--auth-token-ttl={lifetime}: {error}"))?;
-    Ok(config)
+    Ok(super::gateway::configure(flags, config))
 }
 
 fn retention(flags: &Flags, warnings: &mut Vec<String>) -> Result<Option<Retention>, String> {

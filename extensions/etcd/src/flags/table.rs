@@ -190,6 +190,9 @@ pub(super) const TABLE: &[Entry] = &[
     supported("bcrypt-cost", "10", "the bcrypt cost of password hashes, from 4 to 31"),
     deprecated_switch("busy-poll", "members do not busy-poll"),
     supported("log-level", "info", "error, warn, info, debug or trace"),
+    supported_switch("enable-grpc-gateway", "true", "serve the JSON gateway under /v3/"),
+    supported("cors", "*", "the origins whose web pages may read the gateway's responses"),
+    supported("host-whitelist", "*", "the host names under which the gateway serves requests without TLS"),
     supported("log-format", "text", "text or json"),
     ignored("snapshot-count", "a snapshot is taken after 256 MiB of log"),
     ignored("max-snapshots", NO_DATABASE_FILE),
@@ -231,8 +234,6 @@ pub(super) const TABLE: &[Entry] = &[
     ignored("distributed-tracing-instance-id", NO_TRACES),
     ignored("distributed-tracing-sampling-rate", NO_TRACES),
     ignored("auth-token", "members sign tokens with a key that they share"),
-    ignored("cors", "there is no JSON interface"),
-    ignored("host-whitelist", "there is no JSON interface"),
     ignored_switch("socket-reuse-address", ALWAYS_ENABLED),
     ignored_switch("pre-vote", ALWAYS_ENABLED),
     ignored_switch("strict-reconfig-check", ALWAYS_ENABLED),
@@ -273,7 +274,6 @@ pub(super) const TABLE: &[Entry] = &[
     ignored("client-cert-file", "the server opens no client connections to itself"),
     ignored("client-key-file", "the server opens no client connections to itself"),
     refused("enable-v2v3", NO_VERSION_2),
-    refused_switch("enable-grpc-gateway", "there is no JSON interface; use gRPC"),
 ];
 
 /// Looks up a flag by name, with or without the prefix `experimental-`.

@@ -1,7 +1,7 @@
 //! gRPC message framing, for the methods that encode their responses in chunks. Generated methods encode each response as a whole.
 
 use bytes::{BufMut, Bytes};
-use hyper::body::{Frame, Incoming};
+use hyper::body::Frame;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{HeaderMap, Request, Response};
 use prost::Message;
@@ -13,13 +13,13 @@ use tonic_prost::ProstDecoder;
 /// Size after which a chunk of a response body ends.
 pub(crate) const CHUNK_BYTES: usize = 64 << 10;
 /// Size of gRPC's message prefix: the compression flag and the length.
-const PREFIX_BYTES: usize = 5;
+pub(crate) const PREFIX_BYTES: usize = 5;
 /// Initial size of the decode buffer. It fits most requests and grows for larger ones.
 const REQUEST_BYTES: usize = 256;
 
 /// Returns the stream of request messages of a call. Each message may have `bytes_max` bytes.
 pub(crate) fn requests<Q: Message + Default + 'static>(
-    call: Request<Incoming>,
+    call: Request<Body>,
     bytes_max: usize,
 ) -> Streaming<Q> {
     let decoder = ProstDecoder::new(BufferSettings::new(REQUEST_BYTES, CHUNK_BYTES));

@@ -32,9 +32,9 @@ use crate::member::watch_scheduler::WatchScheduler;
 use crate::state::{Command, Feeds, State};
 use crate::wire::ResponseHeader;
 
-/// The etcd version that this server reports, in the format that clients compare. Kubernetes requests watch progress from servers of
-/// version 3.5.13 and later.
-pub const VERSION: &str = concat!("3.6.5-quorate.", env!("CARGO_PKG_VERSION"));
+/// The etcd version that this server reports, without a suffix, because clients parse it as 3 integers. Kubernetes requests watch
+/// progress from servers of version 3.5.13 and later.
+pub const VERSION: &str = "3.6.5";
 
 /// Maximum number of unsent keys in all large range responses. Each key takes 8 bytes.
 const UNSENT_KEYS_MAX: usize = 32_000_000;
@@ -52,6 +52,7 @@ pub(crate) struct Member {
 struct Shared {
     node: Node<State>,
     feeds: Feeds,
+    config: ServerConfig,
     passwords: Passwords,
     grpc_metrics: GrpcMetrics,
     scan_pool: BlockingPool,
@@ -93,6 +94,7 @@ impl Member {
         let shared = Shared {
             node,
             feeds,
+            config: config.clone(),
             passwords: Passwords::new(config.bcrypt_cost),
             grpc_metrics: GrpcMetrics::default(),
             scan_pool: BlockingPool::default(),

@@ -22,7 +22,10 @@ pub(crate) async fn handle(member: &Member, method: Method, uri: Uri) -> Respons
     match path {
         "/health" => health(member, query).await,
         "/version" => {
-            let versions = format!(r#"{{"etcdserver":"{VERSION}","etcdcluster":"3.6.0","storage":"3.6.0"}}"#);
+            let own = env!("CARGO_PKG_VERSION");
+            let versions = format!(
+                r#"{{"etcdserver":"{VERSION}","etcdcluster":"3.6.0","storage":"3.6.0","quorate":"{own}"}}"#
+            );
             json(StatusCode::OK, versions)
         }
         "/metrics" => match metrics::render(member).await {

@@ -22,6 +22,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus_api::OptionError;
 use credentials::ByteStream;
+use futures::TryFutureExt;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, HeaderValue};
@@ -30,6 +31,7 @@ use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use quorate::Node;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
@@ -39,6 +41,7 @@ use tonic::{Code, Status};
 
 use crate::accounts::Caller;
 use crate::config::ServerConfig;
+use crate::gateway;
 use crate::grpc::metrics::code_of;
 use crate::grpc::status::{NEEDS_LEADER, no_leader};
 use crate::member::Member;
@@ -199,14 +202,24 @@ async fn promote_periodically(member: Member) {
 
 /// Performs the TLS handshake if the port uses TLS, and serves the connection.
 async fn handle_connection(stream: ByteStream, server: Server, protocols: Protocols, tls: Option<Tls>) {
-    let Some(tls) = tls else { return serve(stream, server, protocols, None).await };
+    if let Some(tcp) = stream.as_tcp() {
+        // HTTP/1 has no pings, so only TCP detects that the client of an idle stream has vanished.
+        let _ = SockRef::from(tcp).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEP_ALIVE));
+    }
+    let Some(tls) = tls else { return serve(stream, server, protocols, false, None).await };
     if let Ok(Some((stream, user))) = timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
-        serve(stream, server, protocols, user.map(Arc::from)).await;
+        serve(stream, server, protocols, true, user.map(Arc::from)).await;
     }
 }
 
 /// Serves a connection until the client disconnects or the node stops. `user` is the user named in the client certificate.
-async fn serve(stream: ByteStream, server: Server, protocols: Protocols, user: Option<Arc<str>>) {
+async fn serve(
+    stream: ByteStream,
+    server: Server,
+    protocols: Protocols,
+    is_encrypted: bool,
+    user: Option<Arc<str>>,
+) {
     let mut builder = Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new());
     let mut http2 = builder.http2();
@@ -220,7 +233,8 @@ async fn serve(stream: ByteStream, server: Server, protocols: Protocols, user: O
     http2.max_local_error_reset_streams(None);
     let stopped = stopped(server.member.availability());
     let stream = server.member.grpc_metrics().count_traffic(stream);
-    let service = service_fn(move |request| admit(server.clone(), protocols, user.clone(), request));
+    let service =
+        service_fn(move |request| admit(server.clone(), protocols, is_encrypted, user.clone(), request));
     let buffered = BufferedStream::new(stream);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(buffered.clone()), service));
     let ended = tokio::select! {
@@ -239,6 +253,7 @@ async fn serve(stream: ByteStream, server: Server, protocols: Protocols, user: O
 async fn admit(
     Server { member, gate }: Server,
     protocols: Protocols,
+    is_encrypted: bool,
     user: Option<Arc<str>>,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Infallible> {
@@ -254,22 +269,37 @@ async fn admit(
     {
         return Ok(response);
     }
-    route(member, protocols.services(), user, request).await
+    route(member, protocols.services(), is_encrypted, user, request).await
 }
 
-/// Identifies the caller, passes the request to its gRPC service or HTTP endpoint, and counts gRPC calls.
+/// Passes the request to the gRPC services, the JSON gateway or an HTTP endpoint.
 async fn route(
     member: Member,
     services: PortServices,
+    is_encrypted: bool,
     user: Option<Arc<str>>,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Infallible> {
     let is_grpc = protocols::is_grpc(&request);
+    if services != PortServices::Metrics && !is_grpc && gateway::serves(&member, request.uri().path()) {
+        let client = gateway::Client { is_encrypted, has_user: user.is_some() };
+        let execute = |call| count_call(&member, None, call).unwrap_or_else(|never| match never {});
+        return Ok(Box::pin(gateway::handle(&member, client, request.map(Body::new), execute)).await);
+    }
     if services == PortServices::Metrics || !is_grpc {
         let (head, _) = request.into_parts();
         let response = http::handle(&member, head.method, head.uri).await;
         return Ok(response.map(|text| Body::new(Full::new(Bytes::from(text)))));
     }
+    count_call(&member, user, request.map(Body::new)).await
+}
+
+/// Passes a call to its gRPC service, and counts the call.
+async fn count_call(
+    member: &Member,
+    user: Option<Arc<str>>,
+    request: Request<Body>,
+) -> Result<Response<Body>, Infallible> {
     let call = member.grpc_metrics().start(request.uri().path());
     let response = route_grpc(member, user, request).await?;
     Ok(match call {
@@ -280,9 +310,9 @@ async fn route(
 
 /// Identifies the caller, and passes the request to its gRPC service.
 async fn route_grpc(
-    member: Member,
+    member: &Member,
     user: Option<Arc<str>>,
-    request: Request<Incoming>,
+    request: Request<Body>,
 ) -> Result<Response<Body>, Infallible> {
     let needs_leader = request.headers().get(NEEDS_LEADER).is_some_and(|value| value == "true");
     if needs_leader && !has_leader(&member.status().borrow()) {

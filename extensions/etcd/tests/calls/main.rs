@@ -15,6 +15,7 @@
 
 mod connections;
 mod dynamic_client;
+mod gateway;
 mod ports;
 mod requests;
 

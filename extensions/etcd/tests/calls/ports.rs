@@ -51,9 +51,9 @@ async fn http_endpoints_match_etcd() {
         ("/health?serializable=true", "200", r#""health":"true""#),
         ("/livez", "200", "ok"),
         ("/readyz?verbose", "200", "[+]linearizable_read ok"),
-        ("/version", "200", r#"{"etcdserver":"3.6.5-quorate."#),
+        ("/version", "200", r#"{"etcdserver":"3.6.5","#),
         ("/metrics", "200", "\netcd_server_has_leader 1\n"),
-        ("/v3/kv/range", "404", "not found"),
+        ("/v2/keys", "404", "not found"),
     ] {
         let response = get(address, path).await;
         assert!(
@@ -106,7 +106,7 @@ fn signed(authority: &Authority, name: &str) -> [Vec<u8>; 2] {
 }
 
 /// Returns a server's TLS configuration that requires client certificates from `authority`, and the directory with its files.
-fn mutual_tls(authority: &Authority) -> (Tls, TempDir) {
+pub(crate) fn mutual_tls(authority: &Authority) -> (Tls, TempDir) {
     let directory = tempfile::tempdir().unwrap();
     let file = |name: &str, text: Vec<u8>| {
         std::fs::write(directory.path().join(name), text).unwrap();
@@ -117,7 +117,7 @@ fn mutual_tls(authority: &Authority) -> (Tls, TempDir) {
 }
 
 /// Connects with a client certificate for `name`, or without a certificate.
-async fn connect(
+pub(crate) async fn connect(
     address: SocketAddr,
     authority: &Authority,
     name: Option<&str>,

@@ -8,7 +8,6 @@ use base64::engine::general_purpose::STANDARD;
 use bcrypt::HashParts;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use hyper::body::Incoming;
 use prost::Message;
 use tonic::body::Body;
 use tonic::server::{Grpc, UnaryService};
@@ -96,7 +95,7 @@ fn with_hash<M>(message: M, hashed_password: String) -> Request<M> {
 }
 
 /// Handles a unary call with a request of type `M`.
-pub(crate) async fn handle<M>(member: Member, call: hyper::Request<Incoming>) -> hyper::Response<Body>
+pub(crate) async fn handle<M>(member: Member, call: hyper::Request<Body>) -> hyper::Response<Body>
 where
     M: Message + Default + 'static,
     Member: UnaryService<M, Response: Message + 'static>,

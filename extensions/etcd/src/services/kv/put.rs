@@ -4,7 +4,7 @@ use bytes::Bytes;
 use coordination::Transaction;
 use futures::future::join;
 use http_body_util::StreamBody;
-use hyper::body::{Frame, Incoming};
+use hyper::body::Frame;
 use hyper::{Request, Response};
 use tonic::Status;
 use tonic::body::Body;
@@ -15,7 +15,7 @@ use crate::services::kv::{request, response};
 use crate::wire::{PutRequest, PutResponse};
 
 /// Handles a `Put` call.
-pub(crate) async fn handle(member: &Member, call: Request<Incoming>) -> Result<Response<Body>, Status> {
+pub(crate) async fn handle(member: &Member, call: Request<Body>) -> Result<Response<Body>, Status> {
     let mut messages = framing::requests(call, member.config().message_bytes_max());
     let request = framing::first_message(&mut messages).await?;
     // Dropping the request stream before its end would reset the HTTP/2 stream.

@@ -8,7 +8,7 @@ use std::{mem, vec};
 
 use bytes::Bytes;
 use coordination::{KeyValue, Selection};
-use hyper::body::{Frame, Incoming};
+use hyper::body::Frame;
 use hyper::{Request, Response};
 use quorate::ReadLevel;
 use tokio::runtime::Handle;
@@ -29,7 +29,7 @@ use crate::wire::{RangeRequest, RangeResponse};
 const KVS: u32 = 2;
 
 /// Handles a `Range` call.
-pub(crate) async fn handle(member: &Member, call: Request<Incoming>) -> Result<Response<Body>, Status> {
+pub(crate) async fn handle(member: &Member, call: Request<Body>) -> Result<Response<Body>, Status> {
     let mut messages = framing::requests(call, member.config().message_bytes_max());
     let request = framing::first_message(&mut messages).await?;
     // Dropping the request stream before its end would reset the HTTP/2 stream.

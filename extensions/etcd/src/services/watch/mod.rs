@@ -6,7 +6,6 @@ mod feed;
 mod stream;
 mod watchers;
 
-use hyper::body::Incoming;
 use hyper::{Request, Response};
 use tonic::body::Body;
 
@@ -16,7 +15,7 @@ use crate::services::watch::body::WatchBody;
 use crate::services::watch::stream::WatchStream;
 
 /// Handles a `Watch` call. If `needs_leader` is true, the stream ends when the member becomes leaderless.
-pub(crate) fn handle(member: Member, call: Request<Incoming>, needs_leader: bool) -> Response<Body> {
+pub(crate) fn handle(member: Member, call: Request<Body>, needs_leader: bool) -> Response<Body> {
     let requests = framing::requests(call, member.config().message_bytes_max());
     let stream = WatchStream::new(member, requests, needs_leader);
     framing::response(Body::new(WatchBody::new(stream)))
