@@ -37,7 +37,7 @@ impl ClientPorts {
         let tasks = self.0.into_iter().map(|(incoming, protocols, tls)| {
             let server = server.clone();
             node.supervise("its client listener", async move {
-                server.accept_from(incoming, protocols, tls).await
+                server.accept_from(incoming, protocols, tls).await;
             })
         });
         tasks.collect()

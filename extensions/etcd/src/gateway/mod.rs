@@ -59,7 +59,7 @@ pub(crate) async fn handle<F: Future<Output = Response<Body>>>(
     let mut response = if request.method() == Method::OPTIONS {
         Response::new(Body::empty())
     } else {
-        call(request, services).await.unwrap_or_else(|status| errors::unary(&status))
+        call(member, request, services).await.unwrap_or_else(|status| errors::unary(&status))
     };
     response.headers_mut().extend(cors);
     response
@@ -67,6 +67,7 @@ pub(crate) async fn handle<F: Future<Output = Response<Body>>>(
 
 /// Translates the request, executes it, and translates the response.
 async fn call<F: Future<Output = Response<Body>>>(
+    member: &Member,
     request: Request<Body>,
     services: impl FnOnce(Request<Body>) -> F,
 ) -> Result<Response<Body>, Status> {

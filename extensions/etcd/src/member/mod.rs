@@ -60,7 +60,6 @@ struct Shared {
     watcher_bytes: Arc<Semaphore>,
     watch_scheduler: WatchScheduler,
     token_lifetime: Duration,
-    config: ServerConfig,
     /// The cluster ID that the cluster's name determines.
     named_cluster_id: u64,
     random_ids: RandomIds,
@@ -102,7 +101,6 @@ impl Member {
             watcher_bytes: Arc::new(Semaphore::new(WATCHER_BYTES_MAX.min(Semaphore::MAX_PERMITS))),
             watch_scheduler,
             token_lifetime: config.token_lifetime,
-            config: config.clone(),
             named_cluster_id,
             random_ids: RandomIds::default(),
             log_replay: OnceLock::new(),
