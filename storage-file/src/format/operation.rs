@@ -296,7 +296,6 @@ pub(crate) enum DecodedOp<'a> {
 
 impl DecodedOp<'_> {
     /// Converts the operation into one [`Op`] per entry, and copies the entry bodies.
-    #[cfg(feature = "tool")]
     pub(crate) fn into_ops(self) -> Vec<Result<Op, String>> {
         match self {
             Self::Put(entries) => entries
