@@ -48,10 +48,6 @@ const fn refused(name: &'static str, remedy: &'static str) -> Entry {
     Entry { name, is_switch: false, effect: Effect::Refused(remedy) }
 }
 
-const fn refused_switch(name: &'static str, remedy: &'static str) -> Entry {
-    Entry { name, is_switch: true, effect: Effect::Refused(remedy) }
-}
-
 const NO_DATABASE_FILE: &str = "the state is in memory, and the log is rewritten as it grows";
 const NO_DISCOVERY: &str = "list the members with --initial-cluster";
 const ALWAYS_ENABLED: &str = "this is always enabled";
