@@ -202,7 +202,13 @@ impl Member {
         if !self.random_ids().of_cluster.load(Ordering::Relaxed) {
             return self.shared.named_cluster_id;
         }
-        self.node().cluster_id().and_then(|id| id.0.first_chunk().copied()).map_or(0, u64::from_be_bytes)
+        let is_member = self.shared.status.borrow().membership.store(self.node().id()).is_some();
+        match self.node().cluster_id() {
+            Some(id) => id.0.first_chunk().copied().map_or(0, u64::from_be_bytes),
+            // A member of version 0.1.1 has taken part in the bootstrap, and reports the ID that the name determines.
+            None if is_member => self.shared.named_cluster_id,
+            None => 0,
+        }
     }
 
     /// Returns the ID for a new member at `peer_urls`.
