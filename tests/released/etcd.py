@@ -7,7 +7,9 @@ import socket
 import ssl
 import subprocess
 import tempfile
+from base64 import b64encode
 from pathlib import Path
+from urllib.request import Request, urlopen
 
 from common import CERTIFICATES, ENGINES, PATIENCE, Processes, expect, free_ports, reserved, wait_for
 from etcd_client import call, stream
@@ -147,8 +149,18 @@ def alone(processes, program, directory, engine):
     return Members(processes, program, directory, engine, [f"127.0.0.1:{free_ports(1)[0]}"])
 
 
+def write_until_snapshot(port, cluster):
+    """Fills the log until each member has written a snapshot. The values are zeros, so that the archive stays small."""
+    token, snapshots = log_in(port, "root"), lambda: set(cluster.glob("*/log/snapshots/*.snap"))
+    initial, put = snapshots(), json.dumps({"key": b64encode(b"large").decode(), "value": b64encode(bytes(1 << 20)).decode()}).encode()
+    while len({snapshot.parent for snapshot in snapshots() - initial}) < 3:
+        # The gRPC client sends only one frame.
+        urlopen(Request(f"http://127.0.0.1:{port}/v3/kv/put", put, {"Authorization": token}), timeout=PATIENCE).close()
+        call(port, "KV/Compact", {1: call(port, "KV/DeleteRange", {1: "large"}, token).messages(1)[0].number(3)}, token)
+
+
 def write_directory(program, directory, engine):
-    """Writes a snapshot file, and the directories of 3 members. On Multi-Paxos they begin with that file, and so have a snapshot."""
+    """Writes the directories of 3 members. On Multi-Paxos they are restored from a snapshot file. On Raft they write their own snapshots."""
     # A member's ID is derived from its address. So the addresses are fixed, and below the ports that the system hands out.
     addresses = [f"127.61.{ENGINES.index(engine) + 1}.{host}:17000" for host in (1, 2, 3)]
 
@@ -173,8 +185,14 @@ def write_directory(program, directory, engine):
             port = members.ports[0]
             if "snapshot" not in expected:
                 begin(port)
+            if engine == "raft":
+                write_until_snapshot(port, directory / "cluster")
             fill(port, "log", log_in(port, "root"))
-            return {"etcd": {"engine": engine, "addresses": addresses, "identity": identity_of(port), "state": state_of(port), **expected}}
+            expected = {"identity": identity_of(port), "state": state_of(port), **expected}
+        # Spare segments hold no entries, and take longer to unpack than the log.
+        for spare in directory.glob("cluster/*/log/*.new"):
+            spare.unlink()
+        return {"etcd": {"engine": engine, "addresses": addresses, **expected}}
 
 
 def open_directory(program, directory, expected):
