@@ -90,11 +90,14 @@ impl Monitor {
 
     /// Asks the peers whether this member was removed. If none responds, the node's own evidence counts. `earlier` is the previous status.
     async fn is_removed(&self, earlier: &Status) -> Result<bool, String> {
-        if self.origin.evidence != Evidence::Log && !self.origin.joins {
+        // An initial member may be removed before its first check has saved the evidence.
+        let has_bootstrapped = !self.origin.joins && self.node.cluster_id().is_some();
+        let was_member = self.origin.evidence == Evidence::Log || has_bootstrapped;
+        if !was_member && !self.origin.joins {
             return Ok(earlier.removed.is_some());
         }
         match self.protocol.ask_any(&self.origin.peer_addresses()).await {
-            Ok(roster) if self.origin.evidence != Evidence::Log && earlier.removed.is_none() => {
+            Ok(roster) if !was_member && earlier.removed.is_none() => {
                 self.check_identity(&roster).map(|()| false)
             }
             Ok(roster) if self.is_own_cluster(&roster) => {
