@@ -162,18 +162,20 @@ fn random_pipelines_reply_as_in_redis() {
     let cluster = Cluster::start();
     let mut redis = RawConnection::connect(redis_server.port);
     let mut members = MEMBERS.map(|id| RawConnection::connect(cluster.client_port(id)));
-    let mut random = Random::new(7);
+    let (mut random, start) = (Random::new(7), Instant::now());
     for round in 0..60 {
         let lines: Vec<String> = (0..=random.below(200)).map(|_| command(&mut random)).collect();
         let bytes: Vec<u8> = lines.iter().flat_map(|line| encode(&words(line))).collect();
         let ours = members[round % MEMBERS.len()].exchange(&bytes);
-        assert_eq!(round_ttls(&ours), round_ttls(&redis.exchange(&bytes)), "round {round}: {lines:?}");
+        let (expected, elapsed) = (redis.exchange(&bytes), start.elapsed());
+        assert_eq!(round_ttls(ours, elapsed), round_ttls(expected, elapsed), "round {round}: {lines:?}");
     }
 }
 
-/// Rounds TTLs of 998 and 999 s up to 1,000 s. On a busy machine, time may pass between setting and reading a TTL.
-fn round_ttls(replies: &str) -> String {
-    replies.replace(":999\\r\\n", ":1000\\r\\n").replace(":998\\r\\n", ":1000\\r\\n")
+/// Replaces each TTL that can remain of 1,000 s after at most `elapsed` with 1,000 s. The servers count from different moments.
+fn round_ttls(replies: String, elapsed: Duration) -> String {
+    let remaining = 999_u64.saturating_sub(elapsed.as_secs())..1000;
+    remaining.fold(replies, |replies, ttl| replies.replace(&format!(":{ttl}\\r\\n"), ":1000\\r\\n"))
 }
 
 /// Returns a random command.
