@@ -98,7 +98,7 @@ fn remedies(problem: &node::Problem, health: &Health, admin_command: Option<&str
         None => (format!("node.set_address({node}, \"HOST:PORT\")"), format!("node.remove({node})")),
     };
     let address = Remedy { when: "It runs at another address", command: address };
-    let remove = Remedy { when: "It is gone for good", command: remove };
+    let remove = Remedy { when: "It is permanently lost", command: remove };
     match problem.kind {
         ProblemKind::MemberUnreachable => vec![address, remove],
         ProblemKind::StoreRefused => vec![remove],

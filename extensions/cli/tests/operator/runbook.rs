@@ -164,7 +164,7 @@ fn runbook_under_load_loses_no_acknowledged_write() {
     for output in [
         &format!("{}  out of reach", deployment.address(2)),
         &format!("Node 2 does not answer at {}", deployment.address(2)),
-        "It is gone for good:         quorate remove 2\n",
+        "It is permanently lost:      quorate remove 2\n",
     ] {
         deployment.quorate(&[1, 2, 3, 4], "status", output);
     }
