@@ -179,7 +179,7 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
             configure_shard,
             failing: BTreeSet::new(),
         };
-        let (server, reconciler) = (Server::new(context.clone()), Reconciler::new(router.clone()));
+        let (server, reconciler) = (Server::new(router.clone()), Reconciler::new(router.clone()));
         let manage_replicas = async move {
             unless(context.map_replica.run_until(pending::<()>()), replica_manager.run(layout)).await;
             context.stop();

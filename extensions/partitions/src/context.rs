@@ -43,6 +43,13 @@ impl<S: Partition> HostContext<S> {
         self.replicas.read().unwrap_or_else(PoisonError::into_inner).get(&group).cloned()
     }
 
+    /// Returns true once every host runs this program or a later program. The result never changes back, and an older program can no longer
+    /// join or restart. Only then may a group receive a command, or write a snapshot format, that release 0.1.1 cannot read.
+    #[allow(dead_code, reason = "no new format is defined yet")]
+    pub(crate) fn is_upgraded(&self) -> bool {
+        self.latest.is_upgraded()
+    }
+
     pub(crate) fn replicas_mut(&self) -> RwLockWriteGuard<'_, Replicas<S>> {
         self.replicas.write().unwrap_or_else(PoisonError::into_inner)
     }

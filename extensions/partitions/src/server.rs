@@ -1,5 +1,6 @@
 //! [`Server`]: the task that receives all RPC frames. It delivers responses to pending calls, and executes the calls of other hosts.
 
+use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
@@ -15,9 +16,11 @@ use crate::error::Error;
 use crate::map::Map;
 use crate::mutation::mutated;
 use crate::partition::Partition;
+use crate::router::Router;
 use crate::rpc::Response;
 use crate::rpc::dedup::{Admission, DedupTable};
 use crate::rpc::message::{CallId, Head, Incarnation, Kind};
+use crate::rpc::procedure::Procedure;
 use crate::shard::request::{Request, ShardCommand, ShardQuery, encode_with_header};
 
 /// Bytes that a call counts towards `served_bytes_max`, in addition to its body.
@@ -39,14 +42,18 @@ type CompletedCall = (Call, usize, Result<Bytes, Error>);
 /// The RPC server of a host.
 pub(crate) struct Server<S: Partition> {
     context: Arc<HostContext<S>>,
+    router: Arc<Router<S>>,
     dedup: DedupTable,
+    /// The procedure calls in flight. A resent call does not start a second execution meanwhile.
+    procedures: BTreeSet<(NodeId, CallId)>,
     running: FuturesUnordered<BoxFuture<'static, CompletedCall>>,
     running_bytes: usize,
 }
 
 impl<S: Partition> Server<S> {
-    pub(crate) fn new(context: Arc<HostContext<S>>) -> Self {
-        Self { context, dedup: DedupTable::default(), running: FuturesUnordered::new(), running_bytes: 0 }
+    pub(crate) fn new(router: Arc<Router<S>>) -> Self {
+        let (dedup, procedures, running) = Default::default();
+        Self { context: router.context.clone(), router, dedup, procedures, running, running_bytes: 0 }
     }
 
     pub(crate) async fn run(mut self) {
@@ -54,6 +61,7 @@ impl<S: Partition> Server<S> {
             poll_fn(|cx| {
                 while let Poll::Ready(Some((call, bytes, outcome))) = self.running.poll_next_unpin(cx) {
                     self.running_bytes -= bytes;
+                    self.procedures.remove(&(call.from, call.id));
                     self.respond(call, outcome);
                 }
                 self.context.rpc.poll_arrival(cx).map(|arrival| self.handle_event(arrival))
@@ -90,6 +98,7 @@ impl<S: Partition> Server<S> {
                 self.respond(call, encoded(&newer, false));
             }
             Kind::Query(group) => self.start_request::<ShardQuery<S::Query>>(call, group, body),
+            Kind::Procedure(id) => self.start_procedure(call, id, body),
             Kind::Command { group, to } => {
                 let mut is_for_this_incarnation = to == call.incarnation;
                 is_for_this_incarnation |= mutated("server/earlier-incarnation-forgotten");
@@ -107,24 +116,68 @@ impl<S: Partition> Server<S> {
         }
     }
 
-    fn start_request<R: Request<S>>(&mut self, call: Call, group: GroupId, body: Bytes) {
-        let (context, bytes) = (self.context.clone(), CALL_BYTES + body.len());
-        if self.running_bytes > 0 && self.running_bytes + bytes > context.config.served_bytes_max {
-            return self.respond(call, Err(Error::unavailable(format!("host {} is busy", context.id))));
+    /// Starts the procedure with the id `id`. This match is the registry of all procedures.
+    #[allow(
+        clippy::match_single_binding,
+        clippy::needless_pass_by_value,
+        reason = "no procedure is defined yet"
+    )]
+    fn start_procedure(&mut self, call: Call, id: u16, body: Bytes) {
+        let _ = &body;
+        match id {
+            _ => {
+                let reason = format!("host {} does not know procedure {id}; upgrade it", self.context.id);
+                self.respond(call, Err(Error::refused(reason)));
+            }
         }
+    }
+
+    #[allow(dead_code, reason = "no procedure is defined yet")]
+    fn start<P: Procedure<S>>(&mut self, call: Call, body: Bytes) {
+        if self.procedures.contains(&(call.from, call.id)) {
+            return;
+        }
+        let (router, body_bytes) = (self.router.clone(), body.len());
+        let outcome = async move {
+            let request = P::decode(body).map_err(Error::unreadable)?;
+            encoded(&request.serve(&router).await?, false)
+        };
+        if self.admit(call, body_bytes, outcome) {
+            self.procedures.insert((call.from, call.id));
+        }
+    }
+
+    fn start_request<R: Request<S>>(&mut self, call: Call, group: GroupId, body: Bytes) {
+        let (context, body_bytes) = (self.context.clone(), body.len());
         let outcome = async move {
             let request = R::decode(body).map_err(Error::unreadable)?;
             encoded(&context.execute(group, request).await?, R::IS_COMMAND)
         };
+        self.admit(call, body_bytes, outcome);
+    }
+
+    /// Runs `outcome`, or rejects the call if it exceeds `served_bytes_max`. Returns true if the call runs.
+    fn admit(
+        &mut self,
+        call: Call,
+        body_bytes: usize,
+        outcome: impl Future<Output = Result<Bytes, Error>> + Send + 'static,
+    ) -> bool {
+        let bytes = CALL_BYTES + body_bytes;
+        if self.running_bytes > 0 && self.running_bytes + bytes > self.context.config.served_bytes_max {
+            self.respond(call, Err(Error::unavailable(format!("host {} is busy", self.context.id))));
+            return false;
+        }
         self.running_bytes += bytes;
         self.running.push(outcome.map(move |outcome| (call, bytes, outcome)).boxed());
+        true
     }
 
     fn respond(&mut self, call: Call, outcome: Result<Bytes, Error>) {
         let Call { from, id, kind, incarnation } = call;
         let leader = match kind {
             Kind::Query(group) | Kind::Command { group, .. } => self.context.leader_of(group),
-            Kind::Probe(_) | Kind::Map { .. } => None,
+            Kind::Probe(_) | Kind::Map { .. } | Kind::Procedure(_) => None,
         };
         let frame_of = |outcome, body| Head::Response { id, incarnation, leader, outcome }.frame(body);
         let mut frame = match outcome {

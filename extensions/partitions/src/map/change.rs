@@ -53,6 +53,24 @@ pub(crate) enum Change {
     },
 }
 
+impl Change {
+    /// Returns the version of the map's state machine that every host needs in order to apply the change.
+    pub(crate) const fn version_needed(&self) -> u32 {
+        match self {
+            Self::Started(_)
+            | Self::AddHost { .. }
+            | Self::Drain(_)
+            | Self::RemoveHost(_)
+            | Self::Move(_)
+            | Self::Split { .. }
+            | Self::Rebootstrap { .. }
+            | Self::Bootstrapped(_)
+            | Self::Opened(_)
+            | Self::Settled { .. } => 0,
+        }
+    }
+}
+
 /// The result of a change: true if the map was modified.
 type Outcome = Result<bool, Error>;
 

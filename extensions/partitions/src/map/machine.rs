@@ -1,6 +1,7 @@
 //! [`MapMachine`]: the state machine of group 0, and [`LatestMap`], through which it publishes the map on its host.
 
 use std::io::Read;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use consensus_api::{ApplyContext, Failure, SerdeSnapshot, StateMachine};
@@ -11,16 +12,26 @@ use crate::error::Error;
 use crate::map::Map;
 use crate::map::change::Change;
 
+/// The version of the map's state machine in this program. Every host is a member of group 0, so the agreed version holds for the whole cluster.
+pub(crate) const VERSION: u32 = 1;
+
 /// The newest map that a host has seen. Not a `watch` channel, because that wakes waiters in an order that a simulation cannot reproduce.
 #[derive(Default)]
 pub(crate) struct LatestMap {
     map: RwLock<Arc<Map>>,
+    /// The version that all members of group 0 have agreed on.
+    version: AtomicU32,
     changed: Notify,
 }
 
 impl LatestMap {
     pub(crate) fn get(&self) -> Arc<Map> {
         self.map.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Returns true once all hosts have agreed on [`VERSION`].
+    pub(crate) fn is_upgraded(&self) -> bool {
+        self.version.load(Ordering::Acquire) >= VERSION
     }
 
     /// Publishes a committed map, if it is newer than the current map.
@@ -99,5 +110,18 @@ impl StateMachine for MapMachine {
 
     fn may_block(&self) -> bool {
         false
+    }
+
+    fn machine_version(&self) -> u32 {
+        VERSION
+    }
+
+    fn version_needed(change: &Change) -> u32 {
+        change.version_needed()
+    }
+
+    fn version_agreed(&mut self, version: u32) {
+        self.latest.version.fetch_max(version, Ordering::AcqRel);
+        self.latest.wake();
     }
 }

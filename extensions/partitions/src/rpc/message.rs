@@ -15,14 +15,14 @@ const VERSION: u8 = 1;
 pub(crate) struct Incarnation(pub(crate) u64);
 
 /// The id of a call, unique among all calls that its host ever makes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub(crate) struct CallId {
     #[serde(rename = "life")]
     pub(crate) incarnation: Incarnation,
     pub(crate) number: u64,
 }
 
-/// The operation that a call requests.
+/// The operation that a call requests. Add new variants at the end: a host drops a frame with an unknown variant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Kind {
     /// Requests the [`Presence`] of the group.
@@ -37,6 +37,8 @@ pub(crate) enum Kind {
         group: GroupId,
         to: Incarnation,
     },
+    /// The [`Procedure`](crate::rpc::procedure::Procedure) with this id.
+    Procedure(u16),
 }
 
 impl Kind {

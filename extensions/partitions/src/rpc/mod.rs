@@ -4,6 +4,7 @@
 
 pub(crate) mod dedup;
 pub(crate) mod message;
+pub(crate) mod procedure;
 #[cfg(test)]
 mod tests;
 
@@ -169,7 +170,10 @@ impl Rpc {
             }
             resend_after = (resend_after * 2).min(self.probe_timeout * 2);
         }
-        self.calls().contacts.insert(to, (self.clock.now(), None));
+        // A healthy host may be slow to execute a procedure, and an old host drops the call.
+        if !matches!(kind, Kind::Procedure(_)) {
+            self.calls().contacts.insert(to, (self.clock.now(), None));
+        }
         let reason = format!("host {to} does not answer");
         Err(if kind.is_command() { Error::unknown(reason) } else { Error::unavailable(reason) })
     }

@@ -1,0 +1,46 @@
+//! [`Procedure`]: an idempotent RPC that a module defines with its own request and response types.
+//!
+//! A host that runs release 0.1.1 drops the frame of a procedure, so the call times out. A later host that does not know the procedure's
+//! id refuses the call.
+
+use consensus_api::{NodeId, Payload, Time};
+
+use crate::error::Error;
+use crate::partition::Partition;
+use crate::router::Router;
+use crate::rpc::message::Kind;
+use crate::shard::request::encode_with_header;
+
+/// The request of an idempotent RPC. A host may execute a request several times, also after the caller's timeout.
+///
+/// Register each implementation in `Server::start_procedure`.
+pub(crate) trait Procedure<S: Partition>: Payload {
+    /// The id on the wire. An id is never reused, and a new encoding needs a new id.
+    const ID: u16;
+
+    /// The response. Its encoding must fit into a frame of the transport.
+    type Output: Payload;
+
+    /// Executes the request on the host of `router`.
+    fn serve(self, router: &Router<S>) -> impl Future<Output = Result<Self::Output, Error>> + Send;
+}
+
+impl<S: Partition> Router<S> {
+    /// Executes `request` on `host`, which may be this host. Fails with [`Error::Unavailable`] if another host has not responded by `deadline`.
+    #[allow(dead_code, reason = "no procedure is defined yet")]
+    pub(crate) async fn call<P: Procedure<S>>(
+        &self,
+        host: NodeId,
+        request: P,
+        deadline: Time,
+    ) -> Result<P::Output, Error> {
+        if host == self.context.id {
+            return request.serve(self).await;
+        }
+        let body = encode_with_header(&[], &request).map_err(Error::unreadable)?;
+        drop(request);
+        let response = self.context.rpc.call(host, Kind::Procedure(P::ID), body, deadline).await?;
+        P::Output::decode(response.outcome?)
+            .map_err(|error| Error::refused(format!("the response of host {host} does not decode: {error}")))
+    }
+}
