@@ -3,6 +3,9 @@
 use crate::assert_none;
 use crate::tree::{Source, files, packages, page, root};
 
+/// The table of contents of the manual.
+const INDEX: &str = "docs/SUMMARY.md";
+
 /// The minimum length of the crate-level docs, which state the crate's scope and layout.
 const FRONT_PAGE_LINES_MIN: usize = 15;
 
@@ -54,10 +57,11 @@ fn stray_dependencies(manifest: &str, used: &[String]) -> Vec<String> {
     unused.chain(unlisted).collect()
 }
 
-fn unlinked_pages(pages: &[String], maps: &[String]) -> Vec<String> {
-    let is_linked = |path: &String| maps.iter().any(|map| map.contains(&format!("({path})")));
-    let unlinked = pages.iter().filter(|path| !is_linked(path));
-    unlinked.map(|path| format!("neither README.md nor ARCHITECTURE.md links {path}")).collect()
+/// Returns a violation for each page of `docs/` that the index does not list. The book contains only the listed pages.
+fn unlisted_pages(paths: &[String], index: &str) -> Vec<String> {
+    let pages = paths.iter().filter(|path| *path != INDEX).filter_map(|path| path.strip_prefix("docs/"));
+    let unlisted = pages.filter(|page| !index.contains(&format!("]({page})")));
+    unlisted.map(|page| format!("{INDEX} does not list {page}")).collect()
 }
 
 /// Returns a violation for each page of `docs/` that `source` mentions and that does not exist.
@@ -115,11 +119,9 @@ fn every_dependency_is_listed_once_and_used() {
 }
 
 #[test]
-fn every_page_of_docs_is_linked() {
-    let maps = ["README.md", "ARCHITECTURE.md"].map(page);
-    let paths = files("md").into_iter().map(|page| page.path);
-    let pages: Vec<String> = paths.filter(|path| path.starts_with("docs/")).collect();
-    assert_none(unlinked_pages(&pages, &maps));
+fn every_page_of_docs_is_in_the_index() {
+    let paths: Vec<String> = files("md").into_iter().map(|page| page.path).collect();
+    assert_none(unlisted_pages(&paths, &page(INDEX)));
 }
 
 #[test]
@@ -187,10 +189,9 @@ fn unjustified_unused_or_unlisted_dependency_is_reported() {
 }
 
 #[test]
-fn unlinked_page_and_broken_link_are_reported() {
-    let pages = ["docs/a.md", "docs/b.md"].map(String::from);
-    let maps = ["[a](docs/a.md)".to_owned(), String::new()];
-    assert_eq!(unlinked_pages(&pages, &maps), ["neither README.md nor ARCHITECTURE.md links docs/b.md"]);
+fn unlisted_page_and_broken_link_are_reported() {
+    let paths = ["README.md", INDEX, "docs/a.md", "docs/dev/a.md"].map(String::from);
+    assert_eq!(unlisted_pages(&paths, "- [A](a.md)"), ["docs/SUMMARY.md does not list dev/a.md"]);
     let text = "[a](a.md#x) [b] [here](#here) [there](https://example.org/c.md)\n\n[b]: b.md";
     let found = broken_links(&Source::new("docs/index.md", text), |path| path == "docs/a.md");
     assert_eq!(found, ["docs/index.md: links to b.md, which is not there"]);
