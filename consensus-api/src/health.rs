@@ -85,6 +85,19 @@ problem_kinds! {
     Discovery = "discovery",
     /// A problem of the service, or of a kind that this version does not know.
     Other = "other",
+    /// A partition has no leader, or less than a majority of its replicas.
+    PartitionUnavailable = "partition_unavailable",
+    /// A partition has fewer up-to-date replicas than it should have.
+    UnderReplicated = "under_replicated",
+    /// Transactions hold locks that the table cannot resolve.
+    StuckLocks = "stuck_locks",
+}
+
+impl ProblemKind {
+    /// Returns whether a [`Condition`] of this kind describes the whole cluster, instead of the member that reports the condition.
+    pub const fn is_cluster_wide(self) -> bool {
+        matches!(self, Self::PartitionUnavailable | Self::UnderReplicated | Self::StuckLocks)
+    }
 }
 
 impl Serialize for ProblemKind {
@@ -100,7 +113,7 @@ impl<'de> Deserialize<'de> for ProblemKind {
     }
 }
 
-/// A current fault of the reporting member.
+/// A current fault of the reporting member, or of its cluster if the kind [is cluster-wide](ProblemKind::is_cluster_wide).
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Condition {

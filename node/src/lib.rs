@@ -69,6 +69,8 @@ mod timer;
 mod worker;
 
 pub use backup::{BackupError, BackupInfo};
+#[doc(hidden)]
+pub use backup::{Utc, format::CheckedReader};
 #[allow(deprecated, reason = "a released name")]
 pub use compat::MemoryLogs;
 pub use disk::{ApplyBatch, DiskError, DiskQueryable, DiskSnapshot, DiskStateMachine, Export, OnDisk};

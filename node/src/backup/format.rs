@@ -104,17 +104,7 @@ pub(crate) struct BackupReader<R> {
 impl<R: AsyncRead + Unpin> BackupReader<R> {
     /// Reads the preamble and the description.
     pub(crate) async fn open(from: R) -> Result<Self, BackupError> {
-        let mut from = CheckedReader { from, offset: 0, crc: 0 };
-        let preamble = from.read(PREAMBLE_BYTES + CRC_BYTES).await?;
-        let magic = &preamble[..preamble.len().min(MAGIC.len())];
-        if !MAGIC.starts_with(magic) {
-            return Err(BackupError::NotABackup);
-        }
-        let mut preamble = from.check(preamble, PREAMBLE_BYTES)?.slice(MAGIC.len()..);
-        let (found, len) = (preamble.get_u32_le(), preamble.get_u32_le() as usize);
-        if found != VERSION {
-            return Err(BackupError::Version { found, supported: VERSION });
-        }
+        let (mut from, len) = CheckedReader::open(from, MAGIC, VERSION).await?;
         let start = from.offset;
         // The checksum is correct, so the writer produced these bytes.
         let malformed = |to| BackupError::Damaged { from: start, to };
@@ -136,17 +126,14 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
             self.remaining_bytes -= len as u64;
             return self.from.section(len).await.map(Some);
         }
-        let end = self.from.offset;
-        if !self.from.read(1).await?.is_empty() {
-            return Err(BackupError::Surplus { end });
-        }
-        self.info.checksum = self.from.crc;
+        self.info.checksum = self.from.end().await?;
         Ok(None)
     }
 }
 
-/// A reader of sections that are each followed by a checksum.
-struct CheckedReader<R> {
+/// A reader of sections that are each followed by a running checksum. The backups of partitions use it, too.
+#[derive(Debug)]
+pub struct CheckedReader<R> {
     from: R,
     /// Bytes read so far.
     offset: u64,
@@ -154,8 +141,43 @@ struct CheckedReader<R> {
 }
 
 impl<R: AsyncRead + Unpin> CheckedReader<R> {
+    /// Reads the preamble, which must start with `magic` and name `version`. Returns the reader, and the length of the description.
+    ///
+    /// # Errors
+    /// [`BackupError`] with the kind and the position of the fault.
+    pub async fn open(from: R, magic: &[u8; 8], version: u32) -> Result<(Self, usize), BackupError> {
+        let mut from = Self { from, offset: 0, crc: 0 };
+        let preamble = from.read(PREAMBLE_BYTES + CRC_BYTES).await?;
+        if !magic.starts_with(&preamble[..preamble.len().min(magic.len())]) {
+            return Err(BackupError::NotABackup);
+        }
+        let mut preamble = from.check(preamble, PREAMBLE_BYTES)?.slice(magic.len()..);
+        let (found, len) = (preamble.get_u32_le(), preamble.get_u32_le() as usize);
+        if found != version {
+            return Err(BackupError::Version { found, supported: version });
+        }
+        Ok((from, len))
+    }
+
+    /// Returns the number of bytes that were read.
+    pub const fn offset(&self) -> u64 {
+        self.offset
+    }
+
+    /// Checks that the input ends here, and returns the checksum of the whole input.
+    ///
+    /// # Errors
+    /// [`BackupError::Surplus`] if more bytes follow.
+    pub async fn end(&mut self) -> Result<u32, BackupError> {
+        let end = self.offset;
+        if self.read(1).await?.is_empty() { Ok(self.crc) } else { Err(BackupError::Surplus { end }) }
+    }
+
     /// Reads and verifies the next section, which has `len` bytes.
-    async fn section(&mut self, len: usize) -> Result<Bytes, BackupError> {
+    ///
+    /// # Errors
+    /// [`BackupError`] with the kind and the position of the fault.
+    pub async fn section(&mut self, len: usize) -> Result<Bytes, BackupError> {
         let bytes = self.read(len + CRC_BYTES).await?;
         self.check(bytes, len)
     }

@@ -95,7 +95,8 @@ impl fmt::Display for BackupInfo {
 }
 
 /// Formats a time as RFC 3339 in UTC.
-struct Utc(LogTime);
+#[derive(Debug)]
+pub struct Utc(pub LogTime);
 
 impl fmt::Display for Utc {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -71,9 +71,12 @@ pub(crate) fn add_findings(report: &mut MemberReport, findings: Findings, config
 }
 
 fn own_problem(node: NodeId, mut condition: Condition, now: LogTime) -> Problem {
-    condition.cause = format!("node {node}: {}", condition.cause);
+    let affected = (!condition.kind.is_cluster_wide()).then_some(node);
+    if affected.is_some() {
+        condition.cause = format!("node {node}: {}", condition.cause);
+    }
     [&mut condition.cause, &mut condition.remedy, &mut condition.subject].into_iter().for_each(truncate);
-    Problem::new(Some(node), condition, now)
+    Problem::new(affected, condition, now)
 }
 
 /// A snapshot needs about as much space as the data has. The share of the capacity keeps a small, empty volume from being a problem.

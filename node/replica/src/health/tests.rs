@@ -53,6 +53,13 @@ fn certificate_is_reported_in_last_30_days_or_last_quarter() {
 }
 
 #[test]
+fn cluster_wide_condition_names_no_member() {
+    let condition = Condition::error(ProblemKind::PartitionUnavailable, "1 partition has no leader", "");
+    let problem = report_with(|findings| findings.conditions.push(condition)).problems.remove(0);
+    assert_eq!((problem.node, problem.cause.as_str()), (None, "1 partition has no leader."));
+}
+
+#[test]
 fn disk_is_low_below_data_size_plus_minimum_and_one_fifth() {
     let is_low = |[data_bytes, free_bytes, capacity_bytes]: [u64; 3]| {
         let disk = DiskUsage {
