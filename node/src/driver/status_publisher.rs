@@ -72,7 +72,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 impl StatusPublisher {
     /// Returns a publisher, and the receivers for the node's handles.
     pub(crate) fn new(status: Status, upgrade: Upgrade) -> (Self, SharedStatus) {
-        let details = watch::Sender::new(StatusDetails { upgrade, placement: None });
+        let details = watch::Sender::new(StatusDetails { upgrade, placement: None, engine_priority: 0 });
         let channel = StatusChannel { status: watch::Sender::new(status), details };
         let shared = SharedStatus::new(channel.status.subscribe(), channel.details.subscribe());
         (
@@ -174,7 +174,8 @@ impl StatusPublisher {
         self.next = now + PUBLISH_INTERVAL;
         if self.published.is_none_or(|before| before.details != published.details) {
             let (upgrade, placement) = (replica.upgrade(), replica.leader_placement());
-            self.channel.details.send_replace(StatusDetails { upgrade, placement });
+            let engine_priority = replica.engine().priority();
+            self.channel.details.send_replace(StatusDetails { upgrade, placement, engine_priority });
         }
         self.channel.set(status_of(replica, transport.peers()));
         self.published = Some(published);

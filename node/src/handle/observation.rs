@@ -22,6 +22,12 @@ impl<S: StateMachine, D> Node<S, D> {
         self.shared.status.placement()
     }
 
+    /// Returns this member's [priority in its engine](consensus_api::Engine::priority), such as Raft's `priority`. Returns 0 until the node's
+    /// task has run for the first time.
+    pub fn engine_priority(&self) -> u8 {
+        self.shared.status.engine_priority()
+    }
+
     /// Returns the node's status. The role and the leader are current, and the indexes lag by at most 5 ms.
     pub fn status(&self) -> Status {
         self.shared.status.read(Status::clone)

@@ -7,6 +7,7 @@ use tokio::sync::watch;
 pub(crate) struct StatusDetails {
     pub(crate) upgrade: Upgrade,
     pub(crate) placement: Option<PlacementStatus>,
+    pub(crate) engine_priority: u8,
 }
 
 /// Receivers of a node's [`Status`] and [`StatusDetails`]. New details are followed by a new status, so handles watch only the status.
@@ -31,6 +32,10 @@ impl SharedStatus {
 
     pub(crate) fn placement(&self) -> Option<PlacementStatus> {
         self.details.borrow().placement
+    }
+
+    pub(crate) fn engine_priority(&self) -> u8 {
+        self.details.borrow().engine_priority
     }
 
     pub(crate) fn read<T>(&self, read: impl FnOnce(&Status) -> T) -> T {

@@ -104,6 +104,11 @@ impl<D, E> Host<D, E> {
         self.shared().clock.clone()
     }
 
+    /// Returns the options that groups get by default: see [`HostBuilder::group_config`](crate::HostBuilder::group_config).
+    pub fn group_config(&self) -> &NodeConfig {
+        &self.inner.group_config
+    }
+
     /// Returns the groups that have a log on this host, running or not, in ascending order. Start these groups after a restart.
     pub fn groups(&self) -> Vec<GroupId> {
         lock(&self.inner.state.storage).as_ref().map(|storage| storage.groups()).unwrap_or_default()
