@@ -12,6 +12,7 @@
 //! * [`AdminClient`]: changes the membership, reads the members' status and takes backups, through the same listeners.
 //! * [`ClientListener`]: the server side of [`Remote`], for a node or for all groups of a host. Limits connections, requests, memory and
 //!   time. `docs/wire-format.md` specifies the protocol.
+//! * [`Extension`] and [`ExtensionClient`]: requests of your own type over the same port, with its authentication and limits.
 //! * [`Incoming`] and [`Dialer`]: replace TCP by any byte stream, with [`ClientListenerConfig::serve`] and [`ClientCredentials::dialer`].
 //! * [`RestoreListener`]: receives the backup from which a node bootstraps a new cluster.
 //!
@@ -47,6 +48,7 @@ pub use client::Client;
 pub use client::config::ClientConfig;
 pub use client::credentials::ClientCredentials;
 pub use client::endpoint::{Endpoint, InProcess};
+pub use client::extension::ExtensionClient;
 pub use client::remote::Remote;
 #[cfg(feature = "tls")]
 pub use client::tls::ClientTls;
@@ -54,12 +56,14 @@ pub use client::tls::ClientTls;
 #[allow(deprecated, reason = "released names")]
 pub use compat::{ClientOptions, ClientPort, ClientPortOptions};
 pub use credentials::{ByteStream, Dialer, Incoming, IncomingSender, Secret};
+pub use protocol::extension::ExtensionRequest;
 pub use protocol::groups::GroupStatus;
 pub use protocol::keepalive::enable_keepalive;
 pub use protocol::message::{Reply, Request};
 pub use protocol::permission::Permission;
 pub use server::access::ClientAccess;
 pub use server::config::ClientListenerConfig;
+pub use server::extension::Extension;
 pub use server::listener::ClientListener;
 pub use server::restore_listener::{BackupUpload, RestoreListener};
 #[cfg(feature = "tls")]

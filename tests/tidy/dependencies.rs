@@ -35,12 +35,12 @@ const ALLOWED: [(&str, &[&str], &[&str]); 19] = [
     ),
     (
         "quorate-partitions",
-        &["quorate-consensus-api", "quorate-node"],
+        &["quorate-client", "quorate-consensus-api", "quorate-node"],
         &["quorate", "quorate-storage-file", "quorate-testkit"],
     ),
     (
         "quorate-transactions",
-        &["quorate-consensus-api", "quorate-node", "quorate-partitions"],
+        &["quorate-client", "quorate-consensus-api", "quorate-node", "quorate-partitions"],
         &["quorate", "quorate-storage-file", "quorate-testkit"],
     ),
     ("quorate-load", &[], &[]),

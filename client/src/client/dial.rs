@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Error, GroupId};
+use consensus_api::Error;
 use credentials::{ByteStream, Dialer, Socket, printable};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -11,6 +11,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::client::credentials::ClientCredentials;
 use crate::client::handshake::client_handshake;
 use crate::protocol::keepalive::enable_keepalive_if_tcp;
+use crate::protocol::wire::Destination;
 
 const NO_RESPONSE: &str = "it does not answer";
 /// Delay before the next address is tried in parallel: the connection attempt delay of RFC 8305.
@@ -20,7 +21,7 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 struct Target<'a> {
     address: &'a str,
     cluster: &'a str,
-    group: GroupId,
+    destination: &'a Destination,
     credentials: &'a ClientCredentials,
 }
 
@@ -28,7 +29,7 @@ struct Target<'a> {
 pub(crate) async fn dial(
     address: &str,
     cluster: &str,
-    group: GroupId,
+    destination: &Destination,
     credentials: &ClientCredentials,
     connect_timeout: Duration,
 ) -> Result<Socket<ByteStream>, Error> {
@@ -38,7 +39,7 @@ pub(crate) async fn dial(
     let resolved = timeout(connect_timeout, credentials.dialer.resolve(address)).await;
     let resolved = resolved.map_err(|_| unreachable("its name is not resolved"))?;
     let resolved = resolved.map_err(|error| unreachable(&error.to_string()))?;
-    Target { address, cluster, group, credentials }.connect_first(&resolved, deadline).await
+    Target { address, cluster, destination, credentials }.connect_first(&resolved, deadline).await
 }
 
 impl Target<'_> {
@@ -73,7 +74,9 @@ impl Target<'_> {
         enable_keepalive_if_tcp(&stream);
         let failed = |problem: String| Error::handshake_failed(self.address, &printable(&problem));
         let mut socket = self.credentials.secure(stream, self.address).await.map_err(failed)?;
-        client_handshake(&mut socket, self.cluster, self.group, self.credentials).await.map_err(failed)?;
+        client_handshake(&mut socket, self.cluster, self.destination, self.credentials)
+            .await
+            .map_err(failed)?;
         Ok(socket)
     }
 }
@@ -106,7 +109,7 @@ mod tests {
         let target = Target {
             address: &addresses[0],
             cluster: "counters",
-            group: GroupId::ZERO,
+            destination: &Destination::DEFAULT,
             credentials: &credentials,
         };
         let socket = target.connect_first(&addresses, deadline);

@@ -2,7 +2,6 @@
 
 use std::io;
 
-use consensus_api::GroupId;
 use credentials::{ByteStream, PROOF_BYTES, Side, Socket, printable};
 use tokio::io::AsyncReadExt;
 
@@ -11,7 +10,8 @@ use crate::client::credentials::ClientCredentials;
 use crate::client::tls::refusal_in;
 use crate::protocol::stream::write_flushed;
 use crate::protocol::wire::{
-    CHALLENGE, GROUP_MAGIC, MAGIC, NONCE_BYTES, PROOF, PROVING_MAGIC, REFUSED, WELCOME, nonce,
+    CHALLENGE, Destination, EXTENSION_MAGIC, GROUP_MAGIC, MAGIC, NONCE_BYTES, PROOF, PROVING_MAGIC, REFUSED,
+    WELCOME, nonce,
 };
 
 const NO_LISTENER: &str = "what listens there is no client port of a cluster";
@@ -19,6 +19,7 @@ const CLOSED: &str =
     "it closed the connection, as the members' port does; give the address of the member's client port";
 const CLOSED_TO_PROOFS: &str = "it closed the connection, as the members' port does; give the address of the member's client port, or upgrade a member that knows no secrets";
 pub(crate) const CLOSED_TO_GROUPS: &str = "it closed the connection, as the members' port does; give the address of the member's client port, or upgrade a member that knows no groups";
+pub(crate) const CLOSED_TO_EXTENSIONS: &str = "it closed the connection, as the members' port does; give the address of the member's client port, or upgrade a member that knows no extensions";
 pub(crate) const UNPROVEN: &str =
     "it does not know the client's secret; give it the same one, or check the address";
 
@@ -26,28 +27,32 @@ pub(crate) const UNPROVEN: &str =
 pub(crate) async fn client_handshake(
     stream: &mut Socket<ByteStream>,
     cluster: &str,
-    group: GroupId,
+    destination: &Destination,
     credentials: &ClientCredentials,
 ) -> Result<(), String> {
     let secret = credentials.secret.as_ref();
     // Use the oldest sufficient handshake version, so that older members accept it.
-    let names_group = group != GroupId::ZERO;
-    let proves = names_group || secret.is_some() || credentials.is_admin;
-    let (magic, why_closed) = match (names_group, proves) {
-        (true, _) => (GROUP_MAGIC, CLOSED_TO_GROUPS),
-        (false, true) => (PROVING_MAGIC, CLOSED_TO_PROOFS),
-        (false, false) => (MAGIC, CLOSED),
+    let (magic, why_closed) = match destination {
+        Destination::Extension(_) => (EXTENSION_MAGIC, CLOSED_TO_EXTENSIONS),
+        _ if *destination != Destination::DEFAULT => (GROUP_MAGIC, CLOSED_TO_GROUPS),
+        _ if secret.is_some() || credentials.is_admin => (PROVING_MAGIC, CLOSED_TO_PROOFS),
+        Destination::Group(_) => (MAGIC, CLOSED),
     };
     let mut hello = magic.to_vec();
     hello.push(u8::try_from(cluster.len()).map_err(|_| "the cluster's name is too long")?);
     hello.extend_from_slice(cluster.as_bytes());
     let closed = |error| refusal_in(&error).unwrap_or_else(|| why_closed.to_owned());
-    if !proves {
+    if magic == MAGIC {
         send(stream, &hello).await;
         return read_admission(stream, closed).await;
     }
-    if names_group {
-        hello.extend_from_slice(&group.0.to_le_bytes());
+    match destination {
+        Destination::Group(group) if magic == GROUP_MAGIC => hello.extend_from_slice(&group.0.to_le_bytes()),
+        Destination::Group(_) => {}
+        Destination::Extension(name) => {
+            hello.push(u8::try_from(name.len()).map_err(|_| "the extension's name is too long")?);
+            hello.extend_from_slice(name.as_bytes());
+        }
     }
     hello.extend_from_slice(&nonce().map_err(describe)?);
     send(stream, &hello).await;

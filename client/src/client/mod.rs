@@ -6,6 +6,7 @@ mod connection;
 pub(crate) mod credentials;
 mod dial;
 pub(crate) mod endpoint;
+pub(crate) mod extension;
 pub(crate) mod handshake;
 mod members;
 pub(crate) mod remote;

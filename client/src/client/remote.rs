@@ -15,7 +15,7 @@ use crate::client::endpoint::Endpoint;
 use crate::lock::lock;
 use crate::protocol::keepalive::disable_user_timeout;
 use crate::protocol::message::{Reply, Request};
-use crate::protocol::wire::Call;
+use crate::protocol::wire::{Call, Destination};
 
 /// The [`Endpoint`] of a member's client listener, over TCP or a [custom dialer](ClientCredentials::dialer). Connects on the first
 /// request, and reconnects after the connection has ended.
@@ -37,7 +37,7 @@ pub struct Remote {
 #[derive(Debug)]
 struct RemoteInner {
     cluster: String,
-    group: GroupId,
+    destination: Destination,
     address: String,
     credentials: ClientCredentials,
     connect_timeout: Duration,
@@ -81,12 +81,28 @@ impl Remote {
         address: String,
         credentials: ClientCredentials,
     ) -> Self {
-        Self::from_parts(cluster, GroupId::ZERO, address, credentials, connect_timeout)
+        Self::from_parts(cluster, Destination::DEFAULT, address, credentials, connect_timeout)
+    }
+
+    /// Creates the connection state for the extension `name` of a member.
+    pub(crate) fn of_extension(
+        name: &str,
+        cluster: String,
+        address: String,
+        credentials: ClientCredentials,
+    ) -> Self {
+        Self::from_parts(
+            cluster,
+            Destination::Extension(name.to_owned()),
+            address,
+            credentials,
+            CONNECT_TIMEOUT,
+        )
     }
 
     fn from_parts(
         cluster: String,
-        group: GroupId,
+        destination: Destination,
         address: String,
         credentials: ClientCredentials,
         connect_timeout: Duration,
@@ -94,7 +110,7 @@ impl Remote {
         let (connection, unresponsive_since) = (Arc::default(), Mutex::default());
         let inner = RemoteInner {
             cluster,
-            group,
+            destination,
             address,
             credentials,
             connect_timeout,
@@ -116,7 +132,7 @@ impl Remote {
         let RemoteInner { cluster, address, credentials, connect_timeout, .. } = &*self.inner;
         Self::from_parts(
             cluster.clone(),
-            group.into(),
+            Destination::Group(group.into()),
             address.clone(),
             credentials.clone(),
             *connect_timeout,
@@ -168,8 +184,13 @@ impl Remote {
                 .err()
                 .filter(|_| are_all_invalid)
                 .map(|error| error.0);
-            let remote =
-                Self::from_parts(cluster.clone(), group, address, credentials.clone(), CONNECT_TIMEOUT);
+            let remote = Self::from_parts(
+                cluster.clone(),
+                Destination::Group(group),
+                address,
+                credentials.clone(),
+                CONNECT_TIMEOUT,
+            );
             (member, Arc::new(Self { address_error, ..remote }))
         })
     }
@@ -205,8 +226,8 @@ impl Remote {
 
     /// Opens a dedicated connection for a long transfer, during which the member may stop reading.
     pub(crate) async fn dial(&self) -> Result<Socket<ByteStream>, Error> {
-        let RemoteInner { address, cluster, group, credentials, connect_timeout, .. } = &*self.inner;
-        let socket = dial(address, cluster, *group, credentials, *connect_timeout).await?;
+        let RemoteInner { address, cluster, destination, credentials, connect_timeout, .. } = &*self.inner;
+        let socket = dial(address, cluster, destination, credentials, *connect_timeout).await?;
         disable_user_timeout(socket.get_ref());
         Ok(socket)
     }
@@ -255,7 +276,8 @@ impl RemoteInner {
     ) -> Result<Arc<Connection>, Error> {
         let begun = Instant::now();
         let connected =
-            dial(&self.address, &self.cluster, self.group, &self.credentials, self.connect_timeout).await;
+            dial(&self.address, &self.cluster, &self.destination, &self.credentials, self.connect_timeout)
+                .await;
         let is_unresponsive = connected.is_err() && begun.elapsed() >= UNRESPONSIVE_AFTER;
         *lock(&self.unresponsive_since) = is_unresponsive.then(Instant::now);
         *lock(&self.handshake_failure) =

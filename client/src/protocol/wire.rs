@@ -13,6 +13,9 @@
 //! or, for a group other than 0, the same connection after this first message:
 //! client  8 bytes "qrclnt03"; u8 length and name of the cluster; u32 group; 16 random bytes
 //!
+//! or, for an extension, the same connection after this first message:
+//! client  8 bytes "qrclnt04"; u8 length and name of the cluster; u8 length and name of the extension; 16 random bytes
+//!
 //! then frames, both ways, in any order:
 //!   u32  length of what follows the checksum     u32  CRC32C of it
 //!   u64  request number, which the reply repeats
@@ -29,6 +32,7 @@
 //!                               u8 5 query result
 //!                               u8 6 error       u8 code, u64, u64, then its text; for `NoLeader`, why there is no leader
 //!     5  chunk of a backup      its bytes; from a member before the reply; from a client after the reply, ended by an empty chunk
+//!     6  extension request      the encoded request; the reply has the same format as for a query
 //! ```
 //!
 //! All numbers are little-endian. A length is checked before anything is allocated for it.
@@ -42,6 +46,7 @@ use node::{ReadLevel, SessionAnswer};
 
 use crate::protocol::admin_call::AdminCall;
 use crate::protocol::message::{Reply, Request};
+use crate::protocol::permission::Permission;
 
 /// Magic of the handshake without authentication.
 pub(crate) const MAGIC: &[u8; 8] = b"qrclnt01";
@@ -49,6 +54,8 @@ pub(crate) const MAGIC: &[u8; 8] = b"qrclnt01";
 pub(crate) const PROVING_MAGIC: &[u8; 8] = b"qrclnt02";
 /// Magic of the challenge-response handshake with a group ID.
 pub(crate) const GROUP_MAGIC: &[u8; 8] = b"qrclnt03";
+/// Magic of the challenge-response handshake with the name of an extension.
+pub(crate) const EXTENSION_MAGIC: &[u8; 8] = b"qrclnt04";
 /// The ALPN protocol name of the client port, which distinguishes the port from other TLS services.
 #[cfg(feature = "tls")]
 pub(crate) const PROTOCOL: &[u8] = b"quorate-client";
@@ -84,11 +91,37 @@ impl From<TryGetError> for WireError {
     }
 }
 
-/// A message from a client: a request or an admin call.
+/// What a connection is for. The handshake names the destination.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Destination {
+    Group(GroupId),
+    Extension(String),
+}
+
+impl Destination {
+    /// The destination of a handshake that names none.
+    pub(crate) const DEFAULT: Self = Self::Group(GroupId::ZERO);
+}
+
+/// A message from a client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Call {
     Request(Request),
     Admin(AdminCall),
+    /// An encoded request to the extension that the handshake has named.
+    Extension(Bytes),
+}
+
+impl Call {
+    /// Returns the permission that this call requires, or `None` if an extension decides that.
+    pub(crate) const fn permission(&self) -> Option<Permission> {
+        match self {
+            Self::Request(Request::Query { .. }) => Some(Permission::Read),
+            Self::Request(Request::Session { .. }) => Some(Permission::Write),
+            Self::Admin(call) => Some(call.permission()),
+            Self::Extension(_) => None,
+        }
+    }
 }
 
 impl From<Request> for Call {
@@ -126,6 +159,7 @@ fn frame(number: u64, kind: u8, body: impl FnOnce(&mut BytesMut)) -> Bytes {
 pub(crate) fn encode_call(number: u64, call: &Call) -> Bytes {
     match call {
         Call::Admin(call) => frame(number, 4, |out| call.encode(out)),
+        Call::Extension(request) => frame(number, 6, |out| out.put_slice(request)),
         Call::Request(Request::Session { op, command }) => frame(number, 1, |out| {
             op.encode(out);
             out.put_slice(command);
@@ -165,6 +199,7 @@ pub(crate) fn decode_call(mut from: Bytes) -> Result<(u64, Call), WireError> {
             Request::Query { level, query: from }
         }
         4 => return Ok((number, Call::Admin(AdminCall::decode(from)?))),
+        6 => return Ok((number, Call::Extension(from))),
         _ => return Err(WireError("an unknown kind of request")),
     };
     Ok((number, Call::Request(request)))
@@ -366,6 +401,14 @@ mod tests {
             let call = Call::Request(request);
             assert_eq!(decode_call(contents(&encode_call(5, &call))), Ok((5, call)));
         }
+    }
+
+    #[test]
+    fn extension_request_has_documented_bytes() {
+        let call = Call::Extension(Bytes::from_static(b"xy"));
+        let frame = contents(&encode_call(5, &call));
+        assert_eq!(&frame[..], b"\x05\0\0\0\0\0\0\0\x06xy");
+        assert_eq!(decode_call(frame), Ok((5, call)));
     }
 
     proptest! {

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::{Error, Queryable};
+use consensus_api::{Error, GroupId, PeerConnection, Queryable, StateMachine};
 use futures::future::join;
-use node::{Node, Status};
+use node::{Host, Node, Status};
 use tokio::io::{AsyncReadExt, DuplexStream, duplex};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
@@ -23,15 +23,52 @@ const ALREADY_RUNNING: &str =
 
 const NAMES_A_GROUP: &str = "the groups are listed only on a connection that names no group";
 
+/// A type-erased [`Host`].
+pub(crate) trait AnyHost: Send + Sync {
+    /// Returns the groups that have a log on the host, served or not.
+    fn groups(&self) -> Vec<GroupId>;
+
+    fn connections(&self) -> Vec<PeerConnection>;
+}
+
+impl<D, E> AnyHost for Host<D, E> {
+    fn groups(&self) -> Vec<GroupId> {
+        Self::groups(self)
+    }
+
+    fn connections(&self) -> Vec<PeerConnection> {
+        self.status().connections
+    }
+}
+
+/// Returns the node's status with its peer connections. For a group the host owns the connections, and operators need them before a removal.
+fn status_with_connections<S: StateMachine, D>(node: &Node<S, D>, host: Option<&dyn AnyHost>) -> Status {
+    let mut status = node.status();
+    if let Some(host) = host.filter(|_| status.connections.is_empty()) {
+        status.connections = host.connections();
+        status.connections.retain(|connection| status.membership.contains(connection.peer));
+    }
+    status
+}
+
+/// Returns the node's explanation of a missing leader, if `reply` is that error.
+pub(crate) fn no_leader_reason<S: StateMachine, D, T>(
+    node: &Node<S, D>,
+    reply: &Result<T, Error>,
+) -> Option<String> {
+    matches!(reply, Err(Error::NoLeader { removed: None, .. })).then(|| node.status().why_no_leader())?
+}
+
 /// Executes an admin call on `node`, which forwards to the leader if necessary. Returns the encoded result.
-pub(crate) async fn execute_admin_call<S: Queryable, D>(
+pub(crate) async fn execute_admin_call<S: StateMachine, D>(
     call: AdminCall,
     node: &Node<S, D>,
-    status: impl FnOnce() -> Status,
+    host: Option<&dyn AnyHost>,
 ) -> Result<Bytes, Error> {
     match call {
         AdminCall::Status => {
-            return Ok(status::encode(&status(), node.cluster_id(), node.leader_placement()));
+            let status = status_with_connections(node, host);
+            return Ok(status::encode(&status, node.cluster_id(), node.leader_placement()));
         }
         AdminCall::Health => return Ok(node.health().await.encode().into()),
         AdminCall::Members => return Ok(node.members().await?.encode()),

@@ -31,6 +31,9 @@ options! {
         /// I/O timeout of each of these steps: the handshake, reading the first 64 KiB of a request that has begun, reading the remainder,
         /// and writing a response. Set by [`io_timeout`](Self::io_timeout).
         frame_max: Duration = [10 s] in [1 ms ..],
+        /// Address at which clients reach this listener, as `host:port`. Health checks report it, and the clients of partitions and the
+        /// program `quorate` find the member by it. The default is the bound address; `0.0.0.0` stands for the host of the peer address.
+        advertised_address: Option<String> = [None] in [any],
     }
 }
 

@@ -4,6 +4,7 @@
 
 use std::io;
 
+use bytes::Buf;
 use consensus_api::GroupId;
 use credentials::{ByteStream, Key, PROOF_BYTES, Side, Socket};
 use tokio::io::AsyncReadExt;
@@ -12,7 +13,8 @@ use crate::protocol::keepalive::disable_user_timeout;
 use crate::protocol::permission::Permission;
 use crate::protocol::stream::write_flushed;
 use crate::protocol::wire::{
-    CHALLENGE, GROUP_MAGIC, MAGIC, NONCE_BYTES, PROOF, PROVING_MAGIC, REFUSED, WELCOME, nonce,
+    CHALLENGE, Destination, EXTENSION_MAGIC, GROUP_MAGIC, MAGIC, NONCE_BYTES, PROOF, PROVING_MAGIC, REFUSED,
+    WELCOME, nonce,
 };
 use crate::server::access::ClientAccess;
 
@@ -32,28 +34,26 @@ const TLS_HANDSHAKE: u8 = 0x16;
 /// Runs the server side of the handshake for a member of `cluster`. Returns the client's permission and connection permit, or `None` if
 /// the client was refused.
 ///
-/// `take_permit` receives the requested group after authentication, and may refuse the client with a reason.
+/// `take_permit` receives the requested destination after authentication, and may refuse the client with a reason.
 pub(crate) async fn server_handshake<P>(
     stream: &mut Socket<ByteStream>,
     cluster: &str,
     access: &ClientAccess,
-    take_permit: impl FnOnce(GroupId) -> Result<P, String>,
+    take_permit: impl FnOnce(Destination) -> Result<P, String>,
 ) -> io::Result<Option<(Permission, P)>> {
     let from = stream.get_ref().remote_addr();
     let log = |cause, reason: &str| access.log_refusal(from, cause, reason);
     let mut hello = vec![0; MAGIC.len() + 1];
     stream.read_exact(&mut hello).await?;
-    let names_group = hello.starts_with(GROUP_MAGIC);
-    let proves = names_group || hello.starts_with(PROVING_MAGIC);
+    let proves = [PROVING_MAGIC, GROUP_MAGIC, EXTENSION_MAGIC].iter().any(|magic| hello.starts_with(*magic));
     if !proves && !hello.starts_with(MAGIC) {
         log("protocol", if hello[0] == TLS_HANDSHAKE { UNEXPECTED_TLS } else { OTHER_PROTOCOL });
         return Ok(None);
     }
-    let name = MAGIC.len() + 1..MAGIC.len() + 1 + usize::from(hello[MAGIC.len()]);
-    let group_bytes = if names_group { size_of::<GroupId>() } else { 0 };
-    hello.resize(name.end + group_bytes + if proves { NONCE_BYTES } else { 0 }, 0);
-    stream.read_exact(&mut hello[name.start..]).await?;
-    let group = hello[name.end..][..group_bytes].try_into().map(u32::from_le_bytes);
+    let name_bytes = usize::from(hello[MAGIC.len()]);
+    let requested = read_more(stream, &mut hello, name_bytes).await?.to_vec();
+    let destination = read_destination(stream, &mut hello).await?;
+    read_more(stream, &mut hello, if proves { NONCE_BYTES } else { 0 }).await?;
     let without_secret = match access.without_secret(stream) {
         Ok(without_secret) => without_secret,
         Err(reason) => {
@@ -85,15 +85,14 @@ pub(crate) async fn server_handshake<P>(
             return refuse(stream, WRONG_SECRET).await;
         }
     };
-    let requested = &hello[name];
     // An admin client may omit the name.
     if requested != cluster.as_bytes() && !(proves && requested.is_empty()) {
-        let requested = String::from_utf8_lossy(requested);
+        let requested = String::from_utf8_lossy(&requested);
         log("cluster", &format!("it asks for the cluster {requested:?}, not {cluster:?}; {CORRECT_CLUSTER}"));
         let reason = format!("it belongs to the cluster {cluster}, not to {requested}; {CORRECT_CLUSTER}");
         return refuse(stream, &reason).await;
     }
-    let permit = match take_permit(group.map_or(GroupId::ZERO, GroupId)) {
+    let permit = match take_permit(destination) {
         Ok(permit) => permit,
         Err(reason) => return refuse(stream, &reason).await,
     };
@@ -104,6 +103,32 @@ pub(crate) async fn server_handshake<P>(
         disable_user_timeout(stream.get_ref());
     }
     Ok(Some((permission, permit)))
+}
+
+/// Appends the next `len` bytes of the client's first message to `hello`, and returns them.
+async fn read_more<'a>(
+    stream: &mut Socket<ByteStream>,
+    hello: &'a mut Vec<u8>,
+    len: usize,
+) -> io::Result<&'a [u8]> {
+    let start = hello.len();
+    hello.resize(start + len, 0);
+    stream.read_exact(&mut hello[start..]).await?;
+    Ok(&hello[start..])
+}
+
+/// Reads the destination, which follows the cluster's name in `hello` if the handshake has a destination.
+async fn read_destination(stream: &mut Socket<ByteStream>, hello: &mut Vec<u8>) -> io::Result<Destination> {
+    if hello.starts_with(GROUP_MAGIC) {
+        let group = read_more(stream, hello, size_of::<GroupId>()).await?.get_u32_le();
+        Ok(Destination::Group(GroupId(group)))
+    } else if hello.starts_with(EXTENSION_MAGIC) {
+        let len = read_more(stream, hello, 1).await?.get_u8();
+        let name = read_more(stream, hello, len.into()).await?;
+        Ok(Destination::Extension(String::from_utf8_lossy(name).into_owned()))
+    } else {
+        Ok(Destination::DEFAULT)
+    }
 }
 
 /// The client's proof matches no configured secret.
@@ -151,7 +176,7 @@ mod tests {
 
     use super::*;
     use crate::client::credentials::ClientCredentials;
-    use crate::client::handshake::{CLOSED_TO_GROUPS, UNPROVEN, client_handshake};
+    use crate::client::handshake::{CLOSED_TO_EXTENSIONS, CLOSED_TO_GROUPS, UNPROVEN, client_handshake};
 
     fn secret(byte: u8) -> Secret {
         Secret::new([byte; 32]).unwrap()
@@ -170,7 +195,7 @@ mod tests {
         cluster: &str,
     ) -> (Result<(), String>, Option<Permission>) {
         let [mut client, mut member] = connected().await;
-        let client_side = client_handshake(&mut client, cluster, GroupId::ZERO, credentials);
+        let client_side = client_handshake(&mut client, cluster, &Destination::DEFAULT, credentials);
         let (outcome, admitted) =
             join!(client_side, server_handshake(&mut member, "orchard", access, |_| Ok(())));
         (outcome, admitted.unwrap().map(|(permission, ())| permission))
@@ -219,17 +244,18 @@ mod tests {
             member.write_all(&proof).await.unwrap();
         };
         let credentials = ClientCredentials::from(secret(1));
-        let (outcome, ()) =
-            join!(client_handshake(&mut client, "orchard", GroupId::ZERO, &credentials), impersonating);
+        let (outcome, ()) = join!(
+            client_handshake(&mut client, "orchard", &Destination::DEFAULT, &credentials),
+            impersonating
+        );
         assert_eq!(outcome, Err(UNPROVEN.to_owned()));
     }
 
     /// Returns a client's first message, and the client's error when the member closes the connection, as an older member would.
-    async fn hello_of(group: u32, credentials: ClientCredentials) -> (Vec<u8>, String) {
+    async fn hello_of(destination: Destination, credentials: ClientCredentials) -> (Vec<u8>, String) {
         let [mut client, mut member] = connected().await;
         member.shutdown().await.unwrap();
-        let outcome =
-            client_handshake(&mut client, "orchard", GroupId(group), &credentials).await.unwrap_err();
+        let outcome = client_handshake(&mut client, "orchard", &destination, &credentials).await.unwrap_err();
         drop(client);
         let mut hello = Vec::new();
         member.read_to_end(&mut hello).await.unwrap();
@@ -238,28 +264,42 @@ mod tests {
 
     #[tokio::test]
     async fn only_nonzero_group_uses_newest_handshake() {
-        assert_eq!(hello_of(0, ClientCredentials::default()).await.0, b"qrclnt01\x07orchard");
-        assert!(hello_of(0, secret(1).into()).await.0.starts_with(b"qrclnt02\x07orchard"));
-        let (hello, outcome) = hello_of(0x0107, ClientCredentials::default()).await;
+        assert_eq!(
+            hello_of(Destination::DEFAULT, ClientCredentials::default()).await.0,
+            b"qrclnt01\x07orchard"
+        );
+        assert!(hello_of(Destination::DEFAULT, secret(1).into()).await.0.starts_with(b"qrclnt02\x07orchard"));
+        let (hello, outcome) =
+            hello_of(Destination::Group(GroupId(0x0107)), ClientCredentials::default()).await;
         assert_eq!(&hello[..hello.len() - NONCE_BYTES], b"qrclnt03\x07orchard\x07\x01\0\0");
         assert_eq!(outcome, CLOSED_TO_GROUPS);
+    }
+
+    #[tokio::test]
+    async fn extension_handshake_with_older_member_names_remedy() {
+        let (hello, outcome) =
+            hello_of(Destination::Extension("echo".into()), ClientCredentials::default()).await;
+        assert_eq!(&hello[..hello.len() - NONCE_BYTES], b"qrclnt04\x07orchard\x04echo");
+        assert_eq!(outcome, CLOSED_TO_EXTENSIONS);
     }
 
     #[tokio::test]
     async fn unauthenticated_client_cannot_probe_groups() {
         let access = ClientAccess::default().secret(Permission::Read, secret(1));
         let proving = |byte| ClientCredentials::from(secret(byte));
+        let group = Destination::Group(GroupId(7));
         for (credentials, reason) in [
             (proving(1), "no group 7"),
             (proving(2), WRONG_SECRET),
             (ClientCredentials::default(), ASKS_FOR_SECRET),
         ] {
             let [mut client, mut member] = connected().await;
-            let admitting = server_handshake(&mut member, "orchard", &access, |group| {
-                Err::<(), _>(format!("no group {group}"))
+            let admitting = server_handshake(&mut member, "orchard", &access, |destination| {
+                assert_eq!(destination, group);
+                Err::<(), _>("no group 7".to_owned())
             });
             let (outcome, _) =
-                join!(client_handshake(&mut client, "orchard", GroupId(7), &credentials), admitting);
+                join!(client_handshake(&mut client, "orchard", &group, &credentials), admitting);
             assert_eq!(outcome.unwrap_err(), reason);
         }
     }
@@ -276,7 +316,8 @@ mod tests {
             let [mut client, mut unknown_peer] = connected().await;
             unknown_peer.write_all(to_client).await.unwrap();
             unknown_peer.shutdown().await.unwrap();
-            let outcome = client_handshake(&mut client, "orchard", GroupId::ZERO, &secret(1).into()).await;
+            let outcome =
+                client_handshake(&mut client, "orchard", &Destination::DEFAULT, &secret(1).into()).await;
             [matches!(admitted, Ok(Some(_))), outcome.is_ok()]
         })
     }
@@ -284,7 +325,7 @@ mod tests {
     proptest! {
         #[test]
         fn arbitrary_bytes_never_complete_handshake(
-            magic in prop::sample::select(vec![&b""[..], MAGIC, PROVING_MAGIC, GROUP_MAGIC]),
+            magic in prop::sample::select(vec![&b""[..], MAGIC, PROVING_MAGIC, GROUP_MAGIC, EXTENSION_MAGIC]),
             kind in 0..4_u8,
             noise in prop::collection::vec(any::<u8>(), 0..400),
         ) {

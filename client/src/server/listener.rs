@@ -1,4 +1,4 @@
-//! [`ClientListener`]: accepts clients for a node or a host, and routes each connection to the requested group.
+//! [`ClientListener`]: accepts clients for a node or a host, and routes each connection to the requested group or extension.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use consensus_api::health::Findings;
-use consensus_api::{ClusterName, Error, GroupId, NodeId, Queryable};
+use consensus_api::{ClusterName, Error, GroupId, NodeId, Queryable, StateMachine};
 use credentials::{ByteStream, Incoming, Socket};
 use node::{Host, Node};
 use tokio::net::{TcpListener, ToSocketAddrs};
@@ -17,16 +17,21 @@ use tokio::time::timeout;
 
 use crate::lock::lock;
 use crate::protocol::admin_call::AdminCall;
+use crate::protocol::extension::ExtensionRequest;
 use crate::protocol::groups::{self, GroupStatus};
 use crate::protocol::message::Reply;
 use crate::protocol::permission::Permission;
 use crate::protocol::stream::{read_frame, write_flushed};
-use crate::protocol::wire::{self, Call, NO_GROUP, OVERHEAD_BYTES};
+use crate::protocol::wire::{self, Call, Destination, NO_GROUP, OVERHEAD_BYTES};
 use crate::server::accept::{accept, runtime};
 use crate::server::access::ClientAccess;
+use crate::server::admin::AnyHost;
 use crate::server::config::ClientListenerConfig;
+use crate::server::connection::{Limits, Service, outgoing};
+use crate::server::extension::{Extension, ExtensionService};
 use crate::server::handshake::{FULL, server_handshake};
-use crate::server::service::{AnyHost, GroupService, Limits, Service, outgoing};
+use crate::server::managed_groups::{AnyManagedGroups, ManagedGroups};
+use crate::server::service::{GroupService, ServedGroup};
 
 /// The server for the clients of a node, or of all groups of a host. Serves requests until it is dropped.
 ///
@@ -48,7 +53,9 @@ struct Shared {
     /// Number of admitted connections.
     clients: Arc<AtomicUsize>,
     limits: Arc<Limits>,
-    served: Mutex<BTreeMap<GroupId, Arc<dyn Service>>>,
+    served: Mutex<BTreeMap<GroupId, Arc<dyn ServedGroup>>>,
+    managed: Mutex<Vec<Arc<dyn AnyManagedGroups>>>,
+    extensions: Mutex<BTreeMap<&'static str, Arc<dyn Service>>>,
     /// `None` if the listener was opened on a node.
     host: Option<Arc<dyn AnyHost>>,
 }
@@ -164,6 +171,38 @@ impl ClientListener {
         Ok(())
     }
 
+    /// Serves the requests of `extension` to its [`ExtensionClient`](crate::ExtensionClient)s. Replaces an extension of the same name for
+    /// new connections.
+    pub fn add_extension<E: Extension>(&self, extension: E) {
+        let service = ExtensionService::new(extension, self.shared.access.clone());
+        lock(&self.shared.extensions).insert(E::Request::EXTENSION, Arc::new(service));
+    }
+
+    /// Lets operators inspect groups that an extension manages. `find` returns the current node of a group on this listener's host.
+    ///
+    /// A client can read the status, the members and the health of such a group, take a snapshot and transfer its leadership. Commands,
+    /// queries, backups and membership changes are refused, because they would bypass the extension. If `find` has a node of group 0
+    /// now, the health checks of that node report the address and the certificates of this listener.
+    pub fn add_managed_groups<S: StateMachine, D: 'static>(
+        &self,
+        find: impl Fn(GroupId) -> Option<Node<S, D>> + Send + Sync + 'static,
+    ) {
+        let Shared { host, access, managed, .. } = &*self.shared;
+        let health_check = find(GroupId::ZERO).map(|node| node.add_health_check(self.shared.health_check()));
+        let groups = ManagedGroups {
+            find: Box::new(find),
+            host: host.clone(),
+            access: access.clone(),
+            _health_check: health_check,
+        };
+        lock(managed).push(Arc::new(groups));
+    }
+
+    /// Returns the name of the cluster and the ID of the node or host that the listener was opened on.
+    pub fn member(&self) -> (&ClusterName, NodeId) {
+        (&self.shared.cluster, self.shared.node)
+    }
+
     /// Stops serving `group`: closes its connections, refuses new connections, and drops its node. Returns whether the group was served.
     pub fn remove_group(&self, group: impl Into<GroupId>) -> bool {
         let removed = lock(&self.shared.served).remove(&group.into());
@@ -193,8 +232,21 @@ impl Shared {
         host: Option<Arc<dyn AnyHost>>,
     ) -> io::Result<Arc<Self>> {
         config.check().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
-        let (access, clients, limits) = (Arc::new(access), Arc::default(), Arc::new(Limits::new(config)));
-        Ok(Arc::new(Self { cluster, node, address, access, clients, limits, served: Mutex::default(), host }))
+        let (access, clients, limits) =
+            (Arc::new(access), Arc::default(), Arc::new(Limits::new(node, config)));
+        let (served, managed, extensions) = Default::default();
+        Ok(Arc::new(Self {
+            cluster,
+            node,
+            address,
+            access,
+            clients,
+            limits,
+            served,
+            managed,
+            extensions,
+            host,
+        }))
     }
 
     /// Returns the accept loop of `incoming`.
@@ -210,15 +262,21 @@ impl Shared {
         accept(incoming, self.limits.config.connections_max, serve)
     }
 
-    fn serve_group<S: Queryable, D: 'static>(&self, node: Node<S, D>) {
-        let (address, access) = (self.address, self.access.clone());
-        let report = move |findings: &mut Findings| {
+    /// Returns the health check that reports the address and the certificates of this listener.
+    fn health_check(&self) -> impl Fn(&mut Findings) + Send + Sync + use<> {
+        // Connections that do not come from a TCP listener have port 0.
+        let bound = (self.address.port() != 0).then(|| self.address.to_string());
+        let (address, access) =
+            (self.limits.config.advertised_address.clone().or(bound), self.access.clone());
+        move |findings| {
             access.check_health(findings);
-            // Connections that do not come from a TCP listener have port 0.
-            if address.port() != 0 {
-                findings.client_address = Some(address.to_string());
+            if address.is_some() {
+                findings.client_address.clone_from(&address);
             }
-        };
+        }
+    }
+
+    fn serve_group<S: Queryable, D: 'static>(&self, node: Node<S, D>) {
         let (group, service) = (
             node.group(),
             Arc::new(GroupService::new(
@@ -226,27 +284,41 @@ impl Shared {
                 self.host.clone(),
                 self.limits.clone(),
                 self.access.clone(),
-                report,
+                self.health_check(),
             )),
         );
         let replaced = lock(&self.served).insert(group, service);
         replaced.inspect(|service| service.close());
     }
 
-    /// Returns the service for `group`, `None` for `NO_GROUP`, or the reason for refusing the client.
-    fn service(&self, group: GroupId) -> Result<Option<Arc<dyn Service>>, String> {
-        let service = lock(&self.served).get(&group).cloned();
-        if service.is_some() || group == NO_GROUP {
-            return Ok(service);
-        }
-        Err(format!("it does not serve group {group}; name one that it serves: `quorate groups` lists them"))
+    /// Returns the service for `destination`, `None` for `NO_GROUP`, or the reason for refusing the client.
+    fn service(&self, destination: Destination) -> Result<Option<Arc<dyn Service>>, String> {
+        let service = match destination {
+            Destination::Group(NO_GROUP) => return Ok(None),
+            Destination::Group(group) => self.group_service(group).ok_or_else(|| {
+                format!("it does not serve group {group}; name one that it serves: `quorate groups` lists them")
+            }),
+            Destination::Extension(name) => lock(&self.extensions).get(name.as_str()).cloned().ok_or_else(|| {
+                format!("it does not serve {name:?}; check the address, or add that extension to the member's client listener")
+            }),
+        };
+        service.map(Some)
+    }
+
+    fn group_service(&self, group: GroupId) -> Option<Arc<dyn Service>> {
+        let served = lock(&self.served).get(&group).map(|service| service.clone() as Arc<dyn Service>);
+        served.or_else(|| self.managed().into_iter().find_map(|groups| groups.service(group)))
+    }
+
+    fn managed(&self) -> Vec<Arc<dyn AnyManagedGroups>> {
+        lock(&self.managed).clone()
     }
 
     /// Runs the handshake, and then serves the connection until it ends.
     async fn serve(self: Arc<Self>, stream: ByteStream, is_admitted: Arc<AtomicBool>) {
         let config = &self.limits.config;
-        let take = |group| {
-            let service = self.service(group)?;
+        let take = |destination| {
+            let service = self.service(destination)?;
             let permit = ClientPermit::take(&self.clients, config.connections_max).ok_or(FULL)?;
             is_admitted.store(true, Relaxed);
             Ok((service, permit))
@@ -262,7 +334,7 @@ impl Shared {
             return;
         };
         match service {
-            Some(service) => service.serve(socket, permission).await,
+            Some(service) => service.serve(socket, permission, self.limits.clone()).await,
             None => drop(self.list_groups(socket).await),
         }
     }
@@ -287,11 +359,11 @@ impl Shared {
 
     /// Returns the status of all stored and served groups, sorted by ID.
     fn groups(&self) -> Vec<GroupStatus> {
-        let stored = self
-            .host
-            .iter()
-            .flat_map(|host| host.groups())
-            .map(|group| (group, GroupStatus::unserved(group)));
+        let managed = self.managed();
+        let stored = self.host.iter().flat_map(|host| host.groups()).map(|group| {
+            let status = managed.iter().find_map(|groups| groups.status(group));
+            (group, status.map_or(GroupStatus::unserved(group), |status| GroupStatus::of(group, &status)))
+        });
         let served = lock(&self.served).clone();
         let served =
             served.iter().map(|(group, service)| (*group, GroupStatus::of(*group, &service.status())));

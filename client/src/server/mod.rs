@@ -5,8 +5,11 @@ pub(crate) mod access;
 pub(crate) mod admin;
 pub(crate) mod budget;
 pub(crate) mod config;
+mod connection;
+pub(crate) mod extension;
 pub(crate) mod handshake;
 pub(crate) mod listener;
+mod managed_groups;
 pub(crate) mod restore_listener;
 mod service;
 #[cfg(feature = "tls")]

@@ -12,7 +12,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{ClusterName, Engine, Error, GroupId, LogStorage, NodeId, StateMachine, StorageError};
+use consensus_api::{ClusterName, Engine, Error, LogStorage, NodeId, StateMachine, StorageError};
 use credentials::{ByteStream, Incoming, Reader, Writer};
 use futures::future::{Either, select};
 use node::{BackupError, NewCluster, restore_backup};
@@ -27,7 +27,7 @@ use crate::protocol::message::Reply;
 use crate::protocol::permission::Permission;
 use crate::protocol::stream::{read_frame, write_flushed};
 use crate::protocol::wire::HEARTBEAT_INTERVAL;
-use crate::protocol::wire::{self, CHUNK_BYTES_MAX, Call, OVERHEAD_BYTES};
+use crate::protocol::wire::{self, CHUNK_BYTES_MAX, Call, Destination, OVERHEAD_BYTES};
 use crate::server::accept::{accept, runtime};
 use crate::server::access::ClientAccess;
 use crate::server::handshake::server_handshake;
@@ -235,8 +235,9 @@ async fn run_handshake(
 ) -> Option<Upload> {
     let handshake = async {
         let mut socket = access.secure(stream).await.ok()?;
-        let only_group_zero =
-            |group| if group == GroupId::ZERO { Ok(()) } else { Err(AWAITING_BACKUP.to_owned()) };
+        let only_group_zero = |destination| {
+            if destination == Destination::DEFAULT { Ok(()) } else { Err(AWAITING_BACKUP.to_owned()) }
+        };
         let (permission, ()) =
             server_handshake(&mut socket, cluster.as_str(), access, only_group_zero).await.ok()??;
         Some((permission, socket))

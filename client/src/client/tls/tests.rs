@@ -38,7 +38,8 @@ async fn handshake_at(
     let dialling = async {
         let stream = TcpStream::connect(address).await.unwrap();
         let mut socket = credentials.secure(ByteStream::new(stream), &format!("{host}:6400")).await?;
-        client_handshake(&mut socket, "orchard", consensus_api::GroupId::ZERO, credentials).await
+        client_handshake(&mut socket, "orchard", &crate::protocol::wire::Destination::DEFAULT, credentials)
+            .await
     };
     let serving = async {
         let mut socket = access.secure(ByteStream::new(listener.accept().await.unwrap().0)).await.ok()?;

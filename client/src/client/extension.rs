@@ -1,0 +1,74 @@
+//! [`ExtensionClient`]: sends the requests of an extension to the client listeners of members.
+
+use std::fmt;
+use std::marker::PhantomData;
+
+use consensus_api::{Error, Payload};
+
+use crate::client::credentials::ClientCredentials;
+use crate::client::remote::Remote;
+use crate::protocol::extension::ExtensionRequest;
+use crate::protocol::message::{Reply, encode};
+use crate::protocol::wire::Call;
+
+const INVALID_RESPONSE: &str =
+    "the member's response does not decode; build the client and the members with the same types";
+
+/// The client of an [`Extension`](crate::Extension) whose requests have the type `R`. Connects on the first request, and reconnects after
+/// a connection has ended. Concurrent requests share a connection.
+pub struct ExtensionClient<R> {
+    members: Vec<Remote>,
+    request: PhantomData<fn(R)>,
+}
+
+impl<R: ExtensionRequest> ExtensionClient<R> {
+    /// Creates a client for the client listeners at `addresses` (`host:port`). An empty `cluster` matches any cluster name.
+    pub fn new(
+        cluster: impl Into<String>,
+        addresses: impl IntoIterator<Item = impl Into<String>>,
+        credentials: impl Into<ClientCredentials>,
+    ) -> Self {
+        let (cluster, credentials) = (cluster.into(), credentials.into());
+        let member =
+            |address| Remote::of_extension(R::EXTENSION, cluster.clone(), address, credentials.clone());
+        Self { members: addresses.into_iter().map(Into::into).map(member).collect(), request: PhantomData }
+    }
+
+    /// Sends `request` to the first member that admits this client, and waits for the response. The request is sent at most once. Only
+    /// connecting has a timeout.
+    ///
+    /// # Errors
+    /// * An [unreachable](Error::is_unreachable) error if no member admits this client or serves the extension. The request was not sent.
+    /// * [`Error::Refused`] if this client lacks the permission, or the member cannot decode the request.
+    /// * [`Error::Busy`] or [`Error::TooLarge`] if the member has dropped the response to a read.
+    /// * [`Error::OutcomeUnknown`] if the request was sent, and no valid response arrived.
+    pub fn call(&self, request: &R) -> impl Future<Output = Result<R::Response, Error>> + Send + use<'_, R> {
+        let call = encode(request).map(Call::Extension);
+        async move {
+            let Reply::Query(response) = self.send(&call?).await? else {
+                return Err(Error::OutcomeUnknown { reason: INVALID_RESPONSE });
+            };
+            R::Response::decode(response).map_err(|_| Error::OutcomeUnknown { reason: INVALID_RESPONSE })
+        }
+    }
+
+    async fn send(&self, call: &Call) -> Result<Reply, Error> {
+        let mut last_error =
+            Error::Refused { reason: "the client knows no member; configure at least 1 address".to_owned() };
+        for member in &self.members {
+            match member.call(call).await {
+                // A failed handshake says more than an address at which nothing listens.
+                Err(error) if error.is_unreachable() && last_error.is_handshake_failure() => {}
+                Err(error) if error.is_unreachable() => last_error = error,
+                reply => return reply,
+            }
+        }
+        Err(last_error)
+    }
+}
+
+impl<R> fmt::Debug for ExtensionClient<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ExtensionClient").field("members", &self.members).finish()
+    }
+}

@@ -1,0 +1,102 @@
+//! [`ManagedGroups`]: groups that an extension manages. Operators can inspect such a group, but cannot change its state or its members.
+
+use std::sync::Arc;
+
+use consensus_api::{Error, GroupId, Membership, StateMachine};
+use node::{HealthCheckGuard, Node, Status};
+
+use crate::protocol::admin_call::AdminCall;
+use crate::protocol::message::Reply;
+use crate::protocol::permission::Permission;
+use crate::protocol::wire::{Call, OVERHEAD_BYTES};
+use crate::server::access::ClientAccess;
+use crate::server::admin::{AnyHost, execute_admin_call, no_leader_reason};
+use crate::server::connection::{Caller, Handled, Handler, Service};
+
+/// A function that returns the current node of a group.
+type Find<S, D> = Box<dyn Fn(GroupId) -> Option<Node<S, D>> + Send + Sync>;
+
+/// The groups of one call of [`add_managed_groups`](crate::ClientListener::add_managed_groups).
+pub(crate) struct ManagedGroups<S: StateMachine, D> {
+    pub(crate) find: Find<S, D>,
+    /// `None` if the listener was opened on a node.
+    pub(crate) host: Option<Arc<dyn AnyHost>>,
+    pub(crate) access: Arc<ClientAccess>,
+    pub(crate) _health_check: Option<HealthCheckGuard>,
+}
+
+/// A type-erased [`ManagedGroups`].
+pub(crate) trait AnyManagedGroups: Send + Sync {
+    fn status(&self, group: GroupId) -> Option<Status>;
+
+    /// Returns the service for a connection to `group`, if the group has a node now.
+    fn service(self: Arc<Self>, group: GroupId) -> Option<Arc<dyn Service>>;
+}
+
+impl<S: StateMachine, D: 'static> AnyManagedGroups for ManagedGroups<S, D> {
+    fn status(&self, group: GroupId) -> Option<Status> {
+        (self.find)(group).map(|node| node.status())
+    }
+
+    fn service(self: Arc<Self>, group: GroupId) -> Option<Arc<dyn Service>> {
+        let frame_bytes_max =
+            (self.find)(group)?.command_bytes_max().max(Membership::ADDRESS_BYTES_MAX) + OVERHEAD_BYTES;
+        Some(Arc::new(ManagedGroup { groups: self, group, frame_bytes_max }))
+    }
+}
+
+/// Serves a connection to a managed group. Each call looks up the node, because the extension may remove or replace the node.
+struct ManagedGroup<S: StateMachine, D> {
+    groups: Arc<ManagedGroups<S, D>>,
+    group: GroupId,
+    frame_bytes_max: usize,
+}
+
+impl<S: StateMachine, D> ManagedGroup<S, D> {
+    /// Authorizes a call. Returns the call and the node that executes it.
+    fn admit(&self, call: Call, granted: Permission) -> Result<(AdminCall, Node<S, D>), Error> {
+        let group = self.group;
+        let call = match call {
+            Call::Admin(call) if keeps_state_and_members(&call) => call,
+            _ => {
+                let reason = format!(
+                    "group {group} is managed by an extension, and this request would bypass the extension; use its client, or `quorate partitions` for partitions"
+                );
+                return Err(Error::Refused { reason });
+            }
+        };
+        if call.permission() > granted {
+            return Err(Error::Refused { reason: self.groups.access.denial(granted, call.permission()) });
+        }
+        let removed = || Error::Stopped { cause: format!("this host no longer runs group {group}").into() };
+        Ok((call, (self.groups.find)(group).ok_or_else(removed)?))
+    }
+}
+
+impl<S: StateMachine, D: 'static> Handler for ManagedGroup<S, D> {
+    fn frame_bytes_max(&self) -> usize {
+        self.frame_bytes_max
+    }
+
+    async fn handle(&self, call: Call, caller: Caller<'_>) -> Handled {
+        let is_read_only = call.permission() == Some(Permission::Read);
+        let (result, no_leader_reason) = match self.admit(call, caller.permission) {
+            Ok((call, node)) => {
+                let reply = execute_admin_call(call, &node, self.groups.host.as_deref()).await;
+                let reason = no_leader_reason(&node, &reply);
+                ((node.known_leader(), reply.map(Reply::Query)), reason)
+            }
+            Err(error) => ((None, Err(error)), None),
+        };
+        Handled { result, is_read_only, reserved: None, no_leader_reason }
+    }
+}
+
+/// Returns whether `call` neither accesses the state machine nor changes the membership.
+const fn keeps_state_and_members(call: &AdminCall) -> bool {
+    call.is_read_only()
+        || matches!(
+            call,
+            AdminCall::TakeSnapshot | AdminCall::TransferLeadership { .. } | AdminCall::NoopWrite { .. }
+        )
+}
