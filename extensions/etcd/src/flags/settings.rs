@@ -237,11 +237,10 @@ fn with_placement(mut config: NodeConfig, flags: &Flags) -> Result<NodeConfig, S
 }
 
 fn server(flags: &Flags, node_config: &NodeConfig) -> Result<ServerConfig, String> {
-    let (lifetime, cost) = (flags.value("auth-token-ttl"), flags.value("bcrypt-cost"));
+    let ((flag, lifetime), cost) = (token_lifetime(flags), flags.value("bcrypt-cost"));
     let token_lifetime = duration::seconds(lifetime).ok().filter(|lifetime| lifetime.as_secs() > 0);
-    let token_lifetime = token_lifetime.ok_or_else(|| {
-        format!("--auth-token-ttl={lifetime}: write a number of seconds, or a time such as 1h30m")
-    })?;
+    let token_lifetime = token_lifetime
+        .ok_or_else(|| format!("--{flag}={lifetime}: write a number of seconds, or a time such as 1h30m"))?;
     let bcrypt_cost = cost.parse::<u32>().ok().filter(|cost| (4..=31).contains(cost));
     let config = ServerConfig::default()
         .election_timeout(node_config.election_timeout_min)
@@ -250,8 +249,17 @@ fn server(flags: &Flags, node_config: &NodeConfig) -> Result<ServerConfig, Strin
         .bcrypt_cost(
             bcrypt_cost.ok_or_else(|| format!("--bcrypt-cost={cost}: write a number from 4 to 31"))?,
         );
-    config.check().map_err(|error| format!("--auth-token-ttl={lifetime}: {error}"))?;
+    config.check().map_err(|error| format!("--{flag}={lifetime}: {error}"))?;
     Ok(super::gateway::configure(flags, config))
+}
+
+/// Returns the setting that determines the TTL of tokens, and its value. As in etcd, the option `ttl` of a JWT has priority.
+fn token_lifetime(flags: &Flags) -> (&'static str, &str) {
+    let options = flags.value("auth-token").strip_prefix("jwt,").unwrap_or_default();
+    match options.split(',').find_map(|option| option.strip_prefix("ttl=")) {
+        Some(lifetime) => ("auth-token=jwt,ttl", lifetime),
+        None => ("auth-token-ttl", flags.value("auth-token-ttl")),
+    }
 }
 
 fn retention(flags: &Flags, warnings: &mut Vec<String>) -> Result<Option<Retention>, String> {

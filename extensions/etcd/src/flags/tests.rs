@@ -215,6 +215,16 @@ fn values_with_units_and_short_addresses_are_parsed() {
 }
 
 #[test]
+fn token_ttl_in_jwt_options_has_priority() {
+    let lifetime =
+        |token| settings(&["--auth-token-ttl=60", token]).map(|it| it.server.token_lifetime.as_secs());
+    assert_eq!(lifetime("--auth-token=jwt,priv-key=key.pem,sign-method=RS256,ttl=10m"), Ok(600));
+    assert_eq!(lifetime("--auth-token=jwt,priv-key=key.pem"), Ok(60));
+    assert_eq!(lifetime("--auth-token=simple"), Ok(60));
+    assert!(lifetime("--auth-token=jwt,ttl=soon").unwrap_err().contains("ttl=soon: write"));
+}
+
+#[test]
 fn value_without_full_effect_only_warns() {
     for (arguments, expected) in [
         (&["--cert-file=server.crt"][..], "write https:// in --listen-client-urls"),

@@ -1,8 +1,13 @@
 //! [`Monitor`]: keeps the saved origin of a running member up to date, and detects that the member was removed.
+//!
+//! The log lines about a connected peer and about the removal contain etcd's phrases. The start script of Bitnami's image waits for
+//! either phrase whenever a pod restarts.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate::{Node, Status};
+use quorate::transport::ConnectionState;
+use quorate::{Node, NodeId, Status};
 use quorate_etcd::{Server, State};
 use tokio::time::sleep;
 
@@ -32,6 +37,7 @@ impl Monitor {
     /// Returns `Ok` once the member was removed, or an error if it has started with a wrong identity.
     pub(super) async fn run(mut self) -> Result<(), String> {
         let (mut leaderless_checks, mut has_warned) = (0, false);
+        let mut connected_peers = BTreeSet::new();
         loop {
             let status = self.node.status();
             // The member works without the update, for example on a full disk. The next check retries.
@@ -41,6 +47,9 @@ impl Monitor {
                 tracing::warn!("the list of members could not be saved: {error}");
             }
             let is_cut_off = status.removed.is_some() || status.why_no_leader().is_some();
+            if !is_cut_off {
+                connected_peers = log_new_connections(&status, &connected_peers);
+            }
             leaderless_checks = if is_cut_off { leaderless_checks + 1 } else { 0 };
             sleep(INTERVAL).await;
             if status.removed.is_some() || leaderless_checks >= LEADERLESS_CHECKS {
@@ -51,8 +60,8 @@ impl Monitor {
             }
         }
         tracing::warn!(
-            "member {} ({:x}) has been permanently removed from the cluster, and exits; to add it again, run `etcdctl member add`, and \
-             empty {}",
+            "member {} ({:x}) exits: the member has been permanently removed from the cluster; to add it again, run \
+             `etcdctl member add`, and empty {}",
             self.settings.announcement.name,
             self.origin.id.0,
             self.settings.data.display()
@@ -126,4 +135,14 @@ impl Monitor {
             _ => Ok(()),
         }
     }
+}
+
+/// Returns the connected peers, and logs those that are not in `earlier`.
+fn log_new_connections(status: &Status, earlier: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    let open = status.connections.iter().filter(|connection| connection.reach == ConnectionState::Open);
+    let peers: BTreeSet<NodeId> = open.map(|connection| connection.peer).collect();
+    for peer in peers.difference(earlier) {
+        tracing::info!("established TCP streaming connection with remote peer {:x}", peer.0);
+    }
+    peers
 }

@@ -239,6 +239,15 @@ async fn talos_configuration_separates_grpc_and_http() {
         .await;
 }
 
+/// Talos passes the initial cluster only while the data directory is empty.
+#[tokio::test]
+async fn talos_configuration_restarts_without_initial_cluster() {
+    let settings = include_str!("deployments/talos.txt");
+    let machine = deploy(Machine::alone(), settings, SECURE).await;
+    let restart: Vec<_> = settings.lines().filter(|line| !line.starts_with("--initial-cluster")).collect();
+    deploy(machine, &restart.join("\n"), SECURE).await;
+}
+
 #[tokio::test]
 async fn kubespray_configuration_accepts_large_request() {
     let machine = deploy(Machine::alone(), include_str!("deployments/kubespray.txt"), SECURE).await;

@@ -7,7 +7,9 @@ use tests::authority::Authority;
 
 use crate::processes::Cluster;
 
-const REMOVED: &str = "has been permanently removed from the cluster";
+/// The phrases that the start script of Bitnami's image waits for.
+const REMOVED: &str = "the member has been permanently removed from the cluster";
+const CONNECTED: &str = "established TCP streaming connection with remote peer";
 
 async fn remove(cluster: &Cluster, at: usize, id: u64) -> MemberRemoveResponse {
     cluster.call(at, "Cluster/MemberRemove", MemberRemoveRequest { id }).await.unwrap()
@@ -66,6 +68,8 @@ async fn remove_and_replace_member(engine: &str) {
     cluster.start_member(3, "existing").await;
     assert_eq!(cluster.identity(3).await.1, new);
     cluster.wait_for_voters(1, 3).await;
+    cluster.kill(3);
+    cluster.spawn_until_logged(3, "existing", CONNECTED).await;
     cluster.kill(3);
     remove(&cluster, 1, new).await;
     cluster.spawn_until_logged(3, "existing", REMOVED).await;
