@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 
 use crate::config::PartitionsConfig;
 use crate::context::HostContext;
-use crate::handle::Partitions;
+use crate::handle::{Partitions, listener_factory};
 use crate::key::Key;
 use crate::map::layout::{Layout, Scheme};
 use crate::map::machine::{LatestMap, MapMachine};
@@ -172,6 +172,7 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
             is_stopped,
         });
         let router = Arc::new(Router::new(context.clone()));
+        let listener_factory = listener_factory(host.clone());
         let replica_manager = ReplicaManager {
             context: context.clone(),
             host,
@@ -187,6 +188,7 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
         let reconcile = async move { _ = reconciler.run().await };
         Ok(Partitions::new(
             router,
+            listener_factory,
             vec![runtime.spawn(server.run()), runtime.spawn(manage_replicas), runtime.spawn(reconcile)],
         ))
     }

@@ -10,6 +10,7 @@
 //! | `map` | The state machine of group 0: the keys and hosts of each group, and the splits and moves in progress. |
 //! | `shard` | The state machine of a partition. It wraps the user's state machine, and records in its own log which keys it serves. |
 //! | `router`, `server`, `rpc` | Routing of a request to a replica, with at-most-once execution of commands. |
+//! | `remote` | Clients in other processes, and their service on the client port. |
 //! | `replica_manager` | Starting and removing the replicas of this host. |
 //! | `reconciler` | Executing the steps of splits and moves. |
 //!
@@ -31,6 +32,7 @@ mod map;
 mod mutation;
 mod partition;
 mod reconciler;
+mod remote;
 mod replica_manager;
 mod router;
 mod rpc;
@@ -50,6 +52,10 @@ pub use map::placement::Placement;
 pub use map::plan::{Move, Plan};
 pub use map::{Map, MapEntry, Split};
 pub use partition::Partition;
+pub use remote::builder::RemoteBuilder;
+pub use remote::client::RemotePartitions;
+pub use remote::config::RemoteConfig;
+pub use remote::policy::ClientPolicy;
 pub use span::{Span, stable_hash};
 
 /// Runs the examples of these pages as doctests.

@@ -13,12 +13,14 @@ use futures::future::join;
 
 use crate::context::HostContext;
 use crate::error::Error;
+use crate::key::KeyRange;
 use crate::map::Map;
 use crate::map::placement::{Placement, Stage};
 use crate::mutation::mutated;
 use crate::partition::Partition;
 use crate::rpc::message::Kind;
 use crate::shard::request::{Reply, Request};
+use crate::span::Span;
 use crate::timer::{sleep, unless};
 
 /// The first backoff between 2 attempts. It doubles, up to a quarter of `probe_timeout`.
@@ -206,6 +208,60 @@ impl<S: Partition> Router<S> {
     fn leaders(&self) -> MutexGuard<'_, BTreeMap<GroupId, NodeId>> {
         self.leaders.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// The position of a scan. The map may change between its steps, and the scan neither skips nor repeats a key.
+pub(crate) struct ScanCursor {
+    /// The keys that are left; `None` once the scan is complete.
+    rest: Option<KeyRange>,
+    /// The next slot, with hash partitions.
+    slot: usize,
+}
+
+impl ScanCursor {
+    pub(crate) fn new(range: KeyRange) -> Self {
+        Self { rest: Some(range).filter(|range| !range.is_empty()), slot: 0 }
+    }
+
+    pub(crate) const fn is_done(&self) -> bool {
+        self.rest.is_none()
+    }
+
+    /// Returns the span to query next: the part of the remaining range that is in a single partition, or the next slot.
+    pub(crate) fn next_span(&self, map: &Map) -> Option<Span> {
+        let rest = self.rest.as_ref()?;
+        match &map.partition_of(rest.start.as_ref())?.span {
+            Span::Range(range) => Some(Span::Range(range.intersection(rest))),
+            Span::Slot { .. } => map.partitions().get(self.slot).map(|partition| partition.span.clone()),
+        }
+    }
+
+    /// Moves past `span`, which [`next_span`](Self::next_span) has returned.
+    pub(crate) fn advance(&mut self, span: &Span) {
+        let Span::Range(done) = span else { return self.slot += 1 };
+        let rest =
+            self.rest.take().zip(done.end.clone()).map(|(rest, start)| KeyRange { start, end: rest.end });
+        self.rest = rest.filter(|rest| !rest.is_empty());
+    }
+}
+
+/// Groups items by the partitions of their keys, in the order of each group's first item. The halves of a split count as 2 partitions.
+pub(crate) fn group_by_partition<T>(
+    map: &Map,
+    items: impl IntoIterator<Item = T>,
+    key: impl Fn(&T) -> &[u8],
+) -> Vec<Vec<T>> {
+    let (mut groups, mut positions) = (Vec::<Vec<T>>::new(), BTreeMap::new());
+    for item in items {
+        let key = key(&item);
+        let group = map.partition_of(key).map(|partition| partition.group_after_split(key));
+        let position = *positions.entry(group).or_insert(groups.len());
+        match groups.get_mut(position) {
+            Some(group) => group.push(item),
+            None => groups.push(vec![item]),
+        }
+    }
+    groups
 }
 
 fn is_retryable(error: &Error) -> bool {

@@ -201,7 +201,7 @@ impl<S: Partition> Server<S> {
     }
 }
 
-fn encoded(response: &impl Payload, is_command: bool) -> Result<Bytes, Error> {
+pub(crate) fn encoded(response: &impl Payload, is_command: bool) -> Result<Bytes, Error> {
     let what = if is_command { "the command was applied, but its response" } else { "the answer" };
     let unsendable = |error| Error::undeliverable(is_command, format!("{what} cannot be encoded: {error}"));
     encode_with_header(&[], response).map_err(unsendable)

@@ -49,6 +49,7 @@ mod error;
 mod mutation;
 mod name;
 mod protocol;
+mod remote;
 mod route;
 mod table;
 mod tablet;
@@ -60,7 +61,7 @@ mod view;
 
 pub use config::TableConfig;
 pub use error::Error;
-pub use name::TransactionName;
+pub use name::{ParseNameError, TransactionName};
 pub use protocol::TRANSACTION_BYTES_MAX;
 pub use table::Table;
 pub use tablet::Tablet;

@@ -30,6 +30,11 @@ pub(crate) trait Route: Send + Sync + 'static {
     /// Returns a key of each partition that this host leads.
     fn led(&self) -> Vec<Bytes>;
 
+    /// Returns the partitions of this host, or `None` in a remote client.
+    fn partitions(&self) -> Option<&Partitions<Tablet>> {
+        None
+    }
+
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<Reply, Error>>;
 
     fn query(&self, query: Query, freshness: Freshness) -> BoxFuture<'_, Result<Answer, Error>>;
@@ -69,6 +74,10 @@ impl Route for Router {
 
     fn led(&self) -> Vec<Bytes> {
         self.partitions.led().iter().map(|span| self.key_in(span)).collect()
+    }
+
+    fn partitions(&self) -> Option<&Partitions<Tablet>> {
+        Some(&self.partitions)
     }
 
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<Reply, Error>> {

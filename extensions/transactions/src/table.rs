@@ -68,6 +68,10 @@ impl Table {
         Ok(Self { coordinator, _tasks: Arc::new(tasks) })
     }
 
+    pub(crate) fn coordinator(&self) -> &Coordinator {
+        &self.coordinator
+    }
+
     /// Runs `work` as a serializable transaction: either all its writes are applied or none. If `work` returns an error, none are.
     ///
     /// `work` runs again after each conflict, and only its last run counts, so it should have no side effects. An earlier run may read an

@@ -2,13 +2,13 @@
 
 mod administration;
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::{fmt, mem};
+use std::{fmt, io, mem};
 
+use client::{ClientAccess, ClientListener, ClientListenerConfig, Incoming};
 use consensus_api::{Clock, NodeId};
 use futures::future::join_all;
-use node::Node;
+use node::{Host, Node};
 use tokio::task::JoinHandle;
 
 use crate::context::HostContext;
@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::key::KeyRange;
 use crate::map::Map;
 use crate::partition::Partition;
-use crate::router::Router;
+use crate::router::{Router, ScanCursor, group_by_partition};
 use crate::shard::request::{ShardCommand, ShardQuery, command_bytes, query_bytes};
 use crate::span::Span;
 
@@ -26,7 +26,16 @@ pub struct Partitions<S: Partition> {
     running: Arc<Running<S>>,
 }
 
+/// A function that opens a client listener on the host of the partitions.
+pub(crate) type ListenerFactory =
+    Box<dyn Fn(ClientListenerConfig, Incoming, ClientAccess) -> io::Result<ClientListener> + Send + Sync>;
+
+pub(crate) fn listener_factory<D: 'static, E: 'static>(host: Host<D, E>) -> ListenerFactory {
+    Box::new(move |config, incoming, access| config.serve_host(incoming, &host, access))
+}
+
 struct Running<S: Partition> {
+    listener_factory: ListenerFactory,
     router: Arc<Router<S>>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -47,12 +56,24 @@ impl<S: Partition> Drop for Running<S> {
 }
 
 impl<S: Partition> Partitions<S> {
-    pub(crate) fn new(router: Arc<Router<S>>, tasks: Vec<JoinHandle<()>>) -> Self {
-        Self { running: Arc::new(Running { router, tasks: Mutex::new(tasks) }) }
+    pub(crate) fn new(
+        router: Arc<Router<S>>,
+        listener_factory: ListenerFactory,
+        tasks: Vec<JoinHandle<()>>,
+    ) -> Self {
+        Self { running: Arc::new(Running { listener_factory, router, tasks: Mutex::new(tasks) }) }
     }
 
     pub(crate) fn context(&self) -> &HostContext<S> {
         &self.running.router.context
+    }
+
+    pub(crate) fn router(&self) -> &Arc<Router<S>> {
+        &self.running.router
+    }
+
+    pub(crate) fn listener_factory(&self) -> &ListenerFactory {
+        &self.running.listener_factory
     }
 
     /// Returns the id of this host.
@@ -126,24 +147,16 @@ impl<S: Partition> Partitions<S> {
         range: KeyRange,
         mut query: impl FnMut(&Span) -> S::Query,
     ) -> Result<Vec<S::Answer>, Error> {
-        let (mut results, mut rest) = (Vec::new(), Some(range).filter(|range| !range.is_empty()));
-        while let Some(range) = &rest {
+        let (mut results, mut cursor) = (Vec::new(), ScanCursor::new(range));
+        while !cursor.is_done() {
             let map = self.known_map().await?;
-            let first = map.partition_of(range.start.as_ref()).and_then(|partition| partition.span.range());
-            let Some(part) = first.map(|first| first.intersection(range)) else {
-                for partition in map.partitions() {
-                    results.push(self.query_in(&partition.span, query(&partition.span)).await?);
-                }
-                break;
-            };
-            let remainder = part.end.clone().map(|start| KeyRange { start, end: range.end.clone() });
-            let span = Span::Range(part);
+            let Some(span) = cursor.next_span(&map) else { break };
             match self.query_in(&span, query(&span)).await {
                 Ok(result) => results.push(result),
                 Err(Error::Apart) if self.map().epoch() > map.epoch() => continue,
                 Err(error) => return Err(error),
             }
-            rest = remainder.filter(|remainder| !remainder.is_empty());
+            cursor.advance(&span);
         }
         Ok(results)
     }
@@ -158,18 +171,7 @@ impl<S: Partition> Partitions<S> {
         items: impl IntoIterator<Item = T>,
         key: impl Fn(&T) -> &[u8],
     ) -> Result<Vec<Vec<T>>, Error> {
-        let map = self.known_map().await?;
-        let (mut groups, mut positions) = (Vec::<Vec<T>>::new(), BTreeMap::new());
-        for item in items {
-            let key = key(&item);
-            let group = map.partition_of(key).map(|partition| partition.group_after_split(key));
-            let position = *positions.entry(group).or_insert(groups.len());
-            match groups.get_mut(position) {
-                Some(group) => group.push(item),
-                None => groups.push(vec![item]),
-            }
-        }
-        Ok(groups)
+        Ok(group_by_partition(&*self.known_map().await?, items, key))
     }
 
     /// Stops this host's replicas gracefully. The host keeps running, and the partitions can be opened on it again.

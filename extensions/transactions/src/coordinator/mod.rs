@@ -54,6 +54,14 @@ impl Coordinator {
         Self { route, clock, config, timing, prng, outbox: Outbox::default() }
     }
 
+    pub(crate) fn route(&self) -> &dyn Route {
+        &*self.route
+    }
+
+    pub(crate) const fn config(&self) -> &TableConfig {
+        &self.config
+    }
+
     pub(crate) fn deadline(&self) -> Time {
         self.clock.now() + self.config.request_deadline
     }

@@ -104,7 +104,7 @@ impl Coordinator {
     /// Returns the limits for a command. A timestamp that one partition has accepted is exempt from `clock_ahead_max` in the others: a
     /// majority has confirmed it, and anything after a commit there needs a later timestamp. There is no exemption with the clock-bound
     /// wait, which would have to wait for such a timestamp.
-    pub(super) fn limits_for(&self, step: &Step, resolutions: &[Resolution]) -> Limits {
+    pub(crate) fn limits_for(&self, step: &Step, resolutions: &[Resolution]) -> Limits {
         let mut limits = self.config.limits();
         let latest = resolutions.iter().map(Resolution::time).fold(step.time(), HybridTime::max);
         let mut is_accepted = !self.config.clock_bound_wait && latest <= locked(&self.timing).observed.last();

@@ -30,6 +30,11 @@ impl HybridTime {
         Self(wall.0.min(MILLIS_MAX) << COUNTER_BITS)
     }
 
+    /// Returns the timestamp with these milliseconds and this counter. Milliseconds beyond 48 bits saturate.
+    pub(crate) fn from_parts(millis: u64, counter: u16) -> Self {
+        Self(Self::at(LogTime(millis)).0 | u64::from(counter))
+    }
+
     /// Returns the physical part, in milliseconds since the Unix epoch.
     pub const fn wall(self) -> LogTime {
         LogTime(self.0 >> COUNTER_BITS)

@@ -1,0 +1,210 @@
+//! [`RemotePartitions`]: the public handle of a remote client, with its commands and queries.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use client::Permission;
+use consensus_api::{Clock, GroupId, NodeId, Payload};
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
+
+use crate::error::Error;
+use crate::key::KeyRange;
+use crate::map::Map;
+use crate::partition::Partition;
+use crate::remote::config::RemoteConfig;
+use crate::remote::connection::Connector;
+use crate::remote::directory::Directory;
+use crate::remote::dispatcher::{Dispatcher, decode};
+use crate::remote::protocol::Operation;
+use crate::router::{ScanCursor, group_by_partition};
+use crate::shard::request::encode_with_header;
+use crate::span::Span;
+
+/// A client of [`Partitions`](crate::Partitions) in another process. Cheap to clone; clones share their connections.
+///
+/// The client sends each request to the leader of its partition, or to any other host if it cannot reach the leader. It follows splits,
+/// moves, leader changes, and hosts that are added or removed. The hosts must [serve](crate::Partitions::serve) clients.
+pub struct RemotePartitions<S> {
+    shared: Arc<Shared>,
+    machine: PhantomData<fn(S)>,
+}
+
+/// The state that the clones of a client share.
+struct Shared {
+    dispatcher: Arc<Dispatcher>,
+    /// The task that refreshes the directory. Dropping the set aborts the task.
+    _tasks: JoinSet<()>,
+}
+
+impl<S: Partition> RemotePartitions<S> {
+    /// Connects through `connector`. No 2 clients may have the same `client_id`.
+    pub(crate) async fn connect(
+        connector: Connector,
+        seeds: &[String],
+        clock: Arc<dyn Clock>,
+        config: RemoteConfig,
+        _client_id: u128,
+    ) -> Result<Self, Error> {
+        config.check().map_err(|error| Error::refused(error.to_string()))?;
+        if seeds.is_empty() {
+            return Err(Error::refused(
+                "the client has no address; configure the client port of at least 1 host",
+            ));
+        }
+        let runtime = Handle::try_current().map_err(|_| {
+            Error::refused("a client needs a tokio runtime; connect from a task of that runtime")
+        })?;
+        let dispatcher = Arc::new(Dispatcher::new(Directory::new(connector, seeds), clock, config));
+        dispatcher.connect().await?;
+        let mut tasks = JoinSet::new();
+        tasks.spawn_on(dispatcher.clone().refresh(), &runtime);
+        Ok(Self { shared: Arc::new(Shared { dispatcher, _tasks: tasks }), machine: PhantomData })
+    }
+
+    fn dispatcher(&self) -> &Dispatcher {
+        &self.shared.dispatcher
+    }
+
+    /// Returns the options of this client.
+    pub fn config(&self) -> &RemoteConfig {
+        &self.dispatcher().config
+    }
+
+    /// Returns the newest map that this client has seen. It may be stale.
+    pub fn map(&self) -> Arc<Map> {
+        self.dispatcher().directory().map.clone()
+    }
+
+    /// Returns the hosts that this client currently reaches directly, sorted by ID. Requests for other hosts take an additional hop.
+    pub fn reachable_hosts(&self) -> Vec<NodeId> {
+        self.dispatcher().directory().reachable_hosts()
+    }
+
+    /// Returns the permission that a host has granted to this client most recently.
+    pub fn permission(&self) -> Permission {
+        self.dispatcher().directory().permission
+    }
+
+    /// Returns the [settings](crate::ClientPolicy::settings) that a host has sent most recently. Empty if the host has no policy.
+    pub fn settings(&self) -> Bytes {
+        self.dispatcher().directory().settings.clone()
+    }
+
+    /// Returns a clock whose wall-clock time is the median of the hosts' clocks, whatever the client's own wall clock shows. A local clock
+    /// with a [bound](Clock::wall_bound) is used unchanged.
+    pub fn clock(&self) -> Arc<dyn Clock> {
+        self.dispatcher().clock.clone()
+    }
+
+    /// Executes a command at most once, like [`Partitions::propose`](crate::Partitions::propose). The partition keeps no record of the
+    /// command, so the client cannot retry after a lost response. Use it for commands that detect their own duplicates.
+    ///
+    /// # Errors
+    /// An [`Error`]; [`Error::may_have_happened`] tells whether the command may have taken effect.
+    pub async fn propose_at_most_once(&self, command: S::Command) -> Result<S::Response, Error> {
+        let (group, bytes) = (self.group_of(S::keys(&command)), encode(&command)?);
+        drop(command);
+        let dispatcher = self.dispatcher();
+        decode(dispatcher.send(group, Operation::Command(bytes), &mut dispatcher.attempts()).await?, true)
+    }
+
+    /// Runs a linearizable query in the partition of its keys. The result includes every write to them that was acknowledged before this
+    /// call.
+    ///
+    /// # Errors
+    /// An [`Error`]. A query can always be retried.
+    pub async fn query(&self, query: S::Query) -> Result<S::Answer, Error> {
+        self.send_query(query, None, false).await
+    }
+
+    /// Runs a query on any replica. Needs no leader. The result may be arbitrarily stale, and older than an earlier result.
+    ///
+    /// # Errors
+    /// As for [`query`](Self::query).
+    pub async fn query_stale(&self, query: S::Query) -> Result<S::Answer, Error> {
+        self.send_query(query, None, true).await
+    }
+
+    /// Runs a linearizable query in the partition that contains all of `span`. The query needs no keys.
+    ///
+    /// # Errors
+    /// As for [`query`](Self::query); [`Error::Apart`] if the span has been split.
+    pub async fn query_in(&self, span: &Span, query: S::Query) -> Result<S::Answer, Error> {
+        self.send_query(query, Some(span.clone()), false).await
+    }
+
+    /// Queries the partitions that overlap `range` sequentially, like [`Partitions::scan`](crate::Partitions::scan).
+    ///
+    /// # Errors
+    /// As for [`query`](Self::query).
+    pub async fn scan(
+        &self,
+        range: KeyRange,
+        mut query: impl FnMut(&Span) -> S::Query,
+    ) -> Result<Vec<S::Answer>, Error> {
+        let (mut results, mut cursor) = (Vec::new(), ScanCursor::new(range));
+        loop {
+            let map = self.map();
+            let Some(span) = cursor.next_span(&map) else { return Ok(results) };
+            match self.query_in(&span, query(&span)).await {
+                Ok(result) => results.push(result),
+                Err(Error::Apart) if self.map().epoch() > map.epoch() => continue,
+                Err(Error::Apart) => {
+                    return Err(Error::unavailable("a range was split, and the new map has not arrived"));
+                }
+                Err(error) => return Err(error),
+            }
+            cursor.advance(&span);
+        }
+    }
+
+    /// Groups items by the partitions of their keys, like [`Partitions::group_by_partition`](crate::Partitions::group_by_partition).
+    pub fn group_by_partition<T>(
+        &self,
+        items: impl IntoIterator<Item = T>,
+        key: impl Fn(&T) -> &[u8],
+    ) -> Vec<Vec<T>> {
+        group_by_partition(&self.map(), items, key)
+    }
+
+    async fn send_query(
+        &self,
+        query: S::Query,
+        span: Option<Span>,
+        is_stale: bool,
+    ) -> Result<S::Answer, Error> {
+        let group = match &span {
+            Some(span) => self.map().partition_at(span).map(|partition| partition.group),
+            None => self.group_of(S::query_keys(&query)),
+        };
+        let bytes = encode(&query)?;
+        drop(query);
+        let (dispatcher, operation) = (self.dispatcher(), Operation::Query { is_stale, span, query: bytes });
+        decode(dispatcher.send(group, operation, &mut dispatcher.attempts()).await?, false)
+    }
+
+    /// Returns the group of the first key.
+    fn group_of(&self, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Option<GroupId> {
+        self.map().group_of(keys.into_iter().next()?.as_ref())
+    }
+}
+
+fn encode(payload: &impl Payload) -> Result<Bytes, Error> {
+    encode_with_header(&[], payload).map_err(Error::unreadable)
+}
+
+impl<S> Clone for RemotePartitions<S> {
+    fn clone(&self) -> Self {
+        Self { shared: self.shared.clone(), machine: PhantomData }
+    }
+}
+
+impl<S> fmt::Debug for RemotePartitions<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let reachable = self.shared.dispatcher.directory().reachable_hosts();
+        f.debug_struct("RemotePartitions").field("reachable_hosts", &reachable).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,136 @@
+//! [`Service`]: executes the requests of remote clients on a host.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use client::{Extension, Permission};
+use consensus_api::{ClusterId, Payload, Raw, Time};
+use tokio::sync::Mutex;
+
+use crate::error::Error;
+use crate::handle::Partitions;
+use crate::map::Map;
+use crate::partition::Partition;
+use crate::remote::policy::ClientPolicy;
+use crate::remote::protocol::{Addresses, Description, Operation, Request, Response};
+use crate::server::encoded;
+use crate::shard::request::{ShardCommand, ShardQuery, command_bytes, encode_with_header, query_bytes};
+
+/// Lower bound of the size limit of a command or a query. The limit of the log does not apply to queries.
+const PAYLOAD_BYTES_MIN: usize = 64 << 10;
+/// Upper bound of the bytes in a request besides the command or query, for a span with 2 keys.
+const ENVELOPE_BYTES: usize = 2 * Map::CUT_BYTES_MAX + 256;
+/// Time for which the addresses from a health check are reused, so that the number of clients does not determine the rate of checks.
+const ADDRESSES_MAX_AGE: Duration = Duration::from_secs(1);
+
+/// The extension of a host's client listener that serves [`RemotePartitions`](crate::RemotePartitions).
+pub(crate) struct Service<S: Partition> {
+    partitions: Partitions<S>,
+    policy: Option<Box<dyn ClientPolicy<S>>>,
+    /// The addresses from the last health check, and their expiry. Locked during a check.
+    addresses: Mutex<(Addresses, Time)>,
+}
+
+impl<S: Partition> Service<S> {
+    pub(crate) fn new(partitions: Partitions<S>, policy: Option<Box<dyn ClientPolicy<S>>>) -> Self {
+        Self { partitions, policy, addresses: Mutex::default() }
+    }
+
+    fn payload_bytes_max(&self) -> usize {
+        self.partitions.context().map_replica.command_bytes_max().max(PAYLOAD_BYTES_MIN)
+    }
+
+    fn check_cluster(&self, expected: Option<ClusterId>) -> Result<(), Error> {
+        let context = self.partitions.context();
+        match (expected, context.map_replica.cluster_id()) {
+            (Some(expected), Some(own)) if expected != own => Err(Error::unavailable(format!(
+                "host {} belongs to the cluster {own}, and this client has connected to {expected}; check the addresses, or connect again",
+                context.id
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    async fn execute(&self, operation: Operation, granted: Permission) -> Result<Bytes, Error> {
+        let router = self.partitions.router();
+        match operation {
+            Operation::Describe { known_epoch } => {
+                encoded(&self.describe(known_epoch, granted).await?, false)
+            }
+            Operation::Addresses => encoded(&self.addresses().await, false),
+            Operation::Query { is_stale, span, query } => {
+                let bytes = query_bytes(&Raw(query), span.as_ref(), is_stale).map_err(Error::unreadable)?;
+                encoded(&router.route::<ShardQuery<S::Query>>(bytes).await?, false)
+            }
+            Operation::Command(command) => {
+                let bytes =
+                    command_bytes(&Raw(self.rewrite(command, granted)?)).map_err(Error::unreadable)?;
+                encoded(&router.route::<ShardCommand<S::Command>>(bytes).await?, true)
+            }
+        }
+    }
+
+    /// Applies the policy to an encoded command.
+    fn rewrite(&self, command: Bytes, granted: Permission) -> Result<Bytes, Error> {
+        let Some(policy) = &self.policy else { return Ok(command) };
+        let command = S::Command::decode(command).map_err(Error::unreadable)?;
+        encode_with_header(&[], &policy.rewrite(command, granted)).map_err(Error::unreadable)
+    }
+
+    /// Describes this host. Fails at once if the host cannot route requests.
+    async fn describe(&self, known_epoch: u64, granted: Permission) -> Result<Description, Error> {
+        let context = self.partitions.context();
+        let map = context.known_map(context.clock.now()).await?;
+        Ok(Description {
+            host: context.id,
+            cluster: context.map_replica.cluster_id(),
+            wall: context.clock.wall(),
+            role: granted.into(),
+            payload_bytes_max: self.payload_bytes_max(),
+            settings: self.policy.as_ref().map(|policy| policy.settings()).unwrap_or_default(),
+            map: (map.epoch() > known_epoch).then(|| Map::clone(&map)),
+        })
+    }
+
+    /// Returns the client addresses from a health check of the map's group, which has all hosts as members and needs no leader.
+    async fn addresses(&self) -> Addresses {
+        let context = self.partitions.context();
+        let mut cached = self.addresses.lock().await;
+        if context.clock.now() >= cached.1 {
+            let members = context.map_replica.health().await.members.into_iter();
+            let addresses = members.filter_map(|member| Some((member.node, member.client_address?)));
+            *cached = (addresses.collect(), context.after(ADDRESSES_MAX_AGE));
+        }
+        cached.0.clone()
+    }
+}
+
+impl<S: Partition> Extension for Service<S> {
+    type Request = Request;
+
+    fn request_bytes_max(&self) -> usize {
+        self.payload_bytes_max() + ENVELOPE_BYTES
+    }
+
+    fn permission(&self, request: &Request) -> Permission {
+        match &request.operation {
+            Operation::Describe { .. } | Operation::Addresses | Operation::Query { .. } => Permission::Read,
+            // A command that does not decode is refused later.
+            Operation::Command(command) => self
+                .policy
+                .as_ref()
+                .and_then(|policy| Some(policy.permission(&S::Command::decode(command.clone()).ok()?)))
+                .unwrap_or(Permission::Write),
+        }
+    }
+
+    async fn handle(&self, request: Request, granted: Permission) -> Response {
+        let outcome = match self.check_cluster(request.cluster) {
+            Ok(()) => self.execute(request.operation, granted).await,
+            Err(error) => Err(error),
+        };
+        let context = self.partitions.context();
+        let leader = request.group.and_then(|group| context.leader_of(group));
+        Response { epoch: context.latest.get().epoch(), leader, outcome }
+    }
+}

@@ -1,0 +1,84 @@
+//! The methods of [`Partitions`] that serve remote clients and operators on a client listener.
+
+use std::io;
+
+use client::{ClientAccess, ClientListener, ClientListenerConfig};
+use consensus_api::GroupId;
+use tokio::net::{TcpListener, ToSocketAddrs};
+
+use crate::error::Error;
+use crate::handle::Partitions;
+use crate::partition::Partition;
+use crate::remote::policy::ClientPolicy;
+use crate::remote::service::Service;
+
+impl<S: Partition> Partitions<S> {
+    /// Opens a client listener with the default options, and [serves](Self::serve) these partitions on it until it is dropped.
+    ///
+    /// # Errors
+    /// The OS error, such as an address in use.
+    pub async fn listen(
+        &self,
+        address: impl ToSocketAddrs,
+        access: ClientAccess,
+    ) -> io::Result<ClientListener> {
+        let listener = self.open_listener(address, access).await?;
+        self.serve(&listener).map_err(io::Error::other)?;
+        Ok(listener)
+    }
+
+    /// Opens a client listener for this host with the default options. The listener serves nothing yet.
+    ///
+    /// # Errors
+    /// As for [`listen`](Self::listen).
+    #[doc(hidden)]
+    pub async fn open_listener(
+        &self,
+        address: impl ToSocketAddrs,
+        access: ClientAccess,
+    ) -> io::Result<ClientListener> {
+        let incoming = TcpListener::bind(address).await?.into();
+        self.listener_factory()(ClientListenerConfig::default(), incoming, access)
+    }
+
+    /// Serves [remote clients](crate::RemotePartitions) and the program `quorate` on a listener from
+    /// [`open_on_host`](ClientListenerConfig::open_on_host). The listener keeps a clone of these partitions.
+    ///
+    /// Operators can inspect the groups of the map and the partitions, but the groups refuse direct commands and membership changes.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if the listener belongs to another host.
+    pub fn serve(&self, listener: &ClientListener) -> Result<(), Error> {
+        self.add_to(listener, None)
+    }
+
+    /// Serves remote clients like [`serve`](Self::serve), and applies `policy` to their commands.
+    ///
+    /// # Errors
+    /// As for [`serve`](Self::serve).
+    pub fn serve_with(&self, listener: &ClientListener, policy: impl ClientPolicy<S>) -> Result<(), Error> {
+        self.add_to(listener, Some(Box::new(policy)))
+    }
+
+    fn add_to(
+        &self,
+        listener: &ClientListener,
+        policy: Option<Box<dyn ClientPolicy<S>>>,
+    ) -> Result<(), Error> {
+        let ((cluster, host), own_cluster) =
+            (listener.member(), self.context().map_replica.cluster().clone());
+        if (cluster, host) != (&own_cluster, self.id()) {
+            return Err(Error::refused(format!(
+                "the listener belongs to host {host} of {cluster}, not to host {} of {own_cluster}; open a listener on this host",
+                self.id()
+            )));
+        }
+        let (map, shards) = (self.clone(), self.clone());
+        listener.add_managed_groups(move |group| {
+            (group == GroupId::ZERO).then(|| map.context().map_replica.clone())
+        });
+        listener.add_managed_groups(move |group| shards.context().replica(group));
+        listener.add_extension(Service::new(self.clone(), policy));
+        Ok(())
+    }
+}

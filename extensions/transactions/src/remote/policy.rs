@@ -1,0 +1,88 @@
+//! [`TablePolicy`]: the permission that each command of a remote table requires, and the options that a host imposes on its clients.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use client::Permission;
+use consensus_api::Payload;
+use quorate_partitions::ClientPolicy;
+use serde::{Deserialize, Serialize};
+
+use crate::config::TableConfig;
+use crate::protocol::{Command, Step};
+use crate::table::Table;
+use crate::tablet::Tablet;
+
+/// The options that every coordinator of a table must share. Hosts send them to clients of any version: add variants at the end.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) enum Settings {
+    V1 {
+        lock_timeout: Duration,
+        clock_bound_wait: bool,
+        clock_ahead_max: Duration,
+        outcome_retention: Duration,
+    },
+}
+
+impl Settings {
+    const fn of(config: &TableConfig) -> Self {
+        let TableConfig { lock_timeout, clock_bound_wait, clock_ahead_max, outcome_retention, .. } = *config;
+        Self::V1 { lock_timeout, clock_bound_wait, clock_ahead_max, outcome_retention }
+    }
+
+    /// Returns the options of a remote table whose requests time out after `timeout`, or the reason why that timeout does not fit.
+    pub(super) fn config_with_timeout(self, timeout: Duration) -> Result<TableConfig, String> {
+        let Self::V1 { lock_timeout, clock_bound_wait, clock_ahead_max, outcome_retention } = self;
+        if timeout <= lock_timeout || timeout >= outcome_retention {
+            return Err(format!(
+                "request_timeout is {timeout:?}; choose a value above the table's lock_timeout ({lock_timeout:?}) and below its outcome_retention ({outcome_retention:?})"
+            ));
+        }
+        let config = TableConfig::default().request_deadline(timeout).lock_timeout(lock_timeout);
+        Ok(config
+            .clock_bound_wait(clock_bound_wait)
+            .clock_ahead_max(clock_ahead_max)
+            .outcome_retention(outcome_retention))
+    }
+}
+
+/// Returns the permission that a step requires.
+const fn permission_of(step: &Step) -> Permission {
+    match step {
+        // A read at a timestamp closes that timestamp first. That changes no value, and aborts no transaction.
+        Step::Close { .. } => Permission::Read,
+        Step::Prepare { .. }
+        | Step::Commit { .. }
+        | Step::Abort(_)
+        | Step::Withdraw(_)
+        | Step::Collect(_) => Permission::Write,
+    }
+}
+
+/// The policy of a host for the commands of remote tables.
+pub(super) struct TablePolicy(pub(super) Table);
+
+impl ClientPolicy<Tablet> for TablePolicy {
+    fn permission(&self, command: &Command) -> Permission {
+        let of_resolutions =
+            if command.resolutions.is_empty() { Permission::Read } else { Permission::Write };
+        permission_of(&command.step).max(of_resolutions)
+    }
+
+    /// Replaces the client's limits by those of this host, so that no client changes how long the table keeps history and outcomes.
+    fn rewrite(&self, command: Command, granted: Permission) -> Command {
+        let coordinator = self.0.coordinator();
+        let mut limits = coordinator.limits_for(&command.step, &command.resolutions);
+        // Only the client knows that another partition has accepted its timestamp. A reader is not trusted with that claim, because
+        // the claim can move the table's clock arbitrarily far.
+        let is_accepted = command.limits.clock_ahead_max_ms == u64::MAX;
+        if is_accepted && granted >= Permission::Write && !coordinator.config().clock_bound_wait {
+            limits.clock_ahead_max_ms = u64::MAX;
+        }
+        Command { limits, ..command }
+    }
+
+    fn settings(&self) -> Bytes {
+        Settings::of(self.0.coordinator().config()).into_bytes().unwrap_or_default()
+    }
+}

@@ -1,0 +1,55 @@
+//! [`RemoteRoute`]: the [`Route`] of a table in another process.
+
+use bytes::Bytes;
+use client::Permission;
+use consensus_api::GroupId;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use quorate_partitions::{Error, RemotePartitions};
+
+use crate::protocol::{Answer, Command, Query, Reply, Step};
+use crate::route::{Freshness, Route};
+use crate::tablet::Tablet;
+
+/// Sends a coordinator's commands and queries to the client ports of the hosts.
+pub(super) struct RemoteRoute(pub(super) RemotePartitions<Tablet>);
+
+impl Route for RemoteRoute {
+    fn group_of(&self, key: &[u8]) -> Option<GroupId> {
+        self.0.map().partition_of(key).map(|partition| partition.group_after_split(key))
+    }
+
+    fn led(&self) -> Vec<Bytes> {
+        Vec::new()
+    }
+
+    /// Sends the command at most once. After an unknown outcome the coordinator asks the primary partition.
+    fn propose(&self, command: Command) -> BoxFuture<'_, Result<Reply, Error>> {
+        async move {
+            // A client that may only read cannot resolve the locks that it finds. The coordinator drops the resolutions and retries,
+            // and a host resolves the locks meanwhile.
+            if self.0.permission() == Permission::Read && resolves_locks(&command) {
+                let reason = "a key is locked, and this client may not resolve locks".to_owned();
+                return Err(Error::Unavailable { reason });
+            }
+            self.0.propose_at_most_once(command).await
+        }
+        .boxed()
+    }
+
+    fn query(&self, query: Query, freshness: Freshness) -> BoxFuture<'_, Result<Answer, Error>> {
+        match freshness {
+            Freshness::Any => self.0.query_stale(query).boxed(),
+            Freshness::Linearizable => self.0.query(query).boxed(),
+        }
+    }
+}
+
+/// Returns true if the command is part of the lock resolution that a reader starts.
+fn resolves_locks(command: &Command) -> bool {
+    match command.step {
+        Step::Abort(_) | Step::Collect(_) => true,
+        Step::Close { .. } => !command.resolutions.is_empty(),
+        _ => false,
+    }
+}
