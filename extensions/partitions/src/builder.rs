@@ -16,12 +16,14 @@ use crate::key::Key;
 use crate::map::layout::{Layout, Scheme};
 use crate::map::machine::{LatestMap, MapMachine};
 use crate::partition::Partition;
+use crate::planner::driver;
 use crate::reconciler::Reconciler;
 use crate::replica_manager::{Configure, ReplicaManager};
 use crate::router::Router;
 use crate::rpc::Rpc;
 use crate::server::Server;
 use crate::shard::{Factory, Shard};
+use crate::statistics::Statistics;
 use crate::timer::unless;
 
 /// The host channel that carries the RPCs between routers.
@@ -167,6 +169,7 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
             map_replica,
             latest,
             rpc,
+            statistics: Statistics::new(id, host.group_config()),
             replicas,
             applied_epoch,
             is_stopped,
@@ -186,10 +189,16 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
             context.stop();
         };
         let reconcile = async move { _ = reconciler.run().await };
+        let planner = runtime.spawn(driver::run(router.clone()));
         Ok(Partitions::new(
             router,
             listener_factory,
-            vec![runtime.spawn(server.run()), runtime.spawn(manage_replicas), runtime.spawn(reconcile)],
+            vec![
+                runtime.spawn(server.run()),
+                runtime.spawn(manage_replicas),
+                runtime.spawn(reconcile),
+                planner,
+            ],
         ))
     }
 

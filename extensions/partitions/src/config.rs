@@ -1,8 +1,8 @@
-//! [`PartitionsConfig`]: the options of one host's partitions, each with its default and its range.
+//! [`PartitionsConfig`] and [`PlannerConfig`]: the options of one host's partitions, each with its default and its range.
 
 use std::time::Duration;
 
-use consensus_api::options;
+use consensus_api::{OptionError, options};
 
 options! {
     /// The options of one host's partitions. The consensus groups themselves use the host's options.
@@ -24,5 +24,58 @@ options! {
         piece_bytes_max: usize = [256 KiB] in [1 ..= 32 MiB],
         /// Maximum bytes of other hosts' requests in flight on this host. Further requests are rejected, and their routers retry them.
         served_bytes_max: usize = [64 MiB] in [1 ..],
+        /// The options of the planner, which balances, splits and repairs the partitions.
+        planner: PlannerConfig = [PlannerConfig::default()] in [any],
+    }
+    fits Self::check_planner;
+}
+
+impl PartitionsConfig {
+    fn check_planner(&self) -> Result<(), OptionError> {
+        self.planner.check()
+    }
+}
+
+options! {
+    /// The options of the planner. The planner runs on the leader of the map with the options of that host, so use the same values on all hosts.
+    ///
+    /// ```
+    /// use quorate_partitions::{PartitionsConfig, PlannerConfig};
+    ///
+    /// let config = PartitionsConfig::default().planner(PlannerConfig::default().split_ranges(true).balance_replicas(true));
+    /// ```
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct PlannerConfig {
+        /// Whether leadership moves so that each host leads about the same number of partitions.
+        balance_leaders: bool = [true] in [any],
+        /// Whether replicas move off draining hosts, into different zones, and to hosts with fewer bytes.
+        balance_replicas: bool = [false] in [any],
+        /// Whether a range above `range_bytes_max` is split.
+        split_ranges: bool = [false] in [any],
+        /// Size above which a range is split, with `split_ranges`.
+        range_bytes_max: u64 = [64 MiB] in [1 ..],
+        /// Time for which a host must be unreachable before it is marked as draining. If this option is set, replicas move off all draining
+        /// hosts. Choose well above the time of a reboot.
+        replace_after: Option<Duration> = [None] in [10 ms ..= 1_000_000 days],
+        /// Maximum number of unreachable hosts at which a host is still replaced. More hosts suggest a fault of the network or of a zone.
+        dead_hosts_max: usize = [1] in [1 ..= 1024],
+        /// Interval between rounds. Each round collects a report from all hosts, and starts the actions that the limits allow.
+        interval: Duration = [5 s] in [10 ms ..= 24 h],
+        /// Maximum number of leadership transfers in a round.
+        transfers_max: usize = [128] in [1 ..= 16384],
+        /// Number of groups with a move in progress at which the planner starts no further move. An operator's moves count too.
+        moves_max: usize = [16] in [1 ..= 1024],
+        /// Number of splits in progress at which the planner starts no further split. An operator's splits count too.
+        splits_max: usize = [4] in [1 ..= 1024],
+    }
+}
+
+impl PlannerConfig {
+    pub(crate) const fn moves_replicas(&self) -> bool {
+        self.balance_replicas || self.replace_after.is_some()
+    }
+
+    pub(crate) const fn needs_sizes(&self) -> bool {
+        self.split_ranges || self.moves_replicas()
     }
 }

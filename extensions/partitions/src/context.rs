@@ -19,6 +19,7 @@ use crate::rpc::Rpc;
 use crate::rpc::message::Presence;
 use crate::shard::Shard;
 use crate::shard::request::{Reply, Request};
+use crate::statistics::Statistics;
 use crate::timer::{sleep_until, unless};
 
 pub(crate) type Replicas<S> = BTreeMap<GroupId, Node<Shard<S>>>;
@@ -32,6 +33,7 @@ pub(crate) struct HostContext<S: Partition> {
     pub(crate) map_replica: Node<MapMachine>,
     pub(crate) latest: Arc<LatestMap>,
     pub(crate) rpc: Rpc,
+    pub(crate) statistics: Statistics,
     pub(crate) replicas: RwLock<Replicas<S>>,
     /// The epoch of the last map that the replica manager has applied.
     pub(crate) applied_epoch: AtomicU64,
@@ -113,6 +115,7 @@ impl<S: Partition> HostContext<S> {
         if request.needs_leader() && replica.known_leader().is_none() {
             return Err(unavailable_error("leader"));
         }
+        self.statistics.count_request(group, R::IS_COMMAND, self.clock.now());
         request.execute(&replica).await
     }
 

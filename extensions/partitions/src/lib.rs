@@ -13,6 +13,8 @@
 //! | `remote` | Clients in other processes, and their service on the client port. |
 //! | `replica_manager` | Starting and removing the replicas of this host. |
 //! | `reconciler` | Executing the steps of splits and moves. |
+//! | `report`, `statistics` | Collecting the state of all hosts and replicas. |
+//! | `planner` | Deciding on leadership transfers, moves, splits and the replacement of dead hosts. |
 //!
 //! # Invariants
 //!
@@ -31,32 +33,41 @@ mod key;
 mod map;
 mod mutation;
 mod partition;
+mod planner;
 mod reconciler;
 mod remote;
 mod replica_manager;
+mod report;
 mod router;
 mod rpc;
 mod server;
 mod shard;
 mod span;
+mod statistics;
 #[cfg(test)]
 mod tests;
 mod timer;
 
 pub use builder::PartitionsBuilder;
-pub use config::PartitionsConfig;
+pub use config::{PartitionsConfig, PlannerConfig};
 pub use error::Error;
 pub use handle::Partitions;
 pub use key::{Key, KeyRange};
 pub use map::placement::Placement;
-pub use map::plan::{Move, Plan};
+pub use map::plan::Move;
 pub use map::{Map, MapEntry, Split};
 pub use partition::Partition;
+pub use planner::plan::Plan;
 pub use remote::builder::RemoteBuilder;
 pub use remote::client::RemotePartitions;
 pub use remote::config::RemoteConfig;
 pub use remote::policy::ClientPolicy;
+pub use report::{
+    GroupHealth, GroupReport, HostReport, HostState, PartitionReport, ReplicaReport, ReplicaRole, Report,
+    SplitReport,
+};
 pub use span::{Span, stable_hash};
+pub use statistics::PlannerReport;
 
 /// Runs the examples of these pages as doctests.
 #[cfg(doctest)]

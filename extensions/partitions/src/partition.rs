@@ -1,6 +1,6 @@
 //! [`Partition`]: a state machine that holds some of the keys.
 
-use consensus_api::Queryable;
+use consensus_api::{LogTime, Queryable};
 
 /// The state machine of a partition. Each partition has its own instance, which holds the keys of that partition.
 ///
@@ -28,6 +28,12 @@ pub trait Partition: Queryable + Sized {
 
     /// Returns the keys of a query: one key, or several keys of the same partition. A query for [`scan`](crate::Partitions::scan) needs none.
     fn query_keys(query: &Self::Query) -> impl IntoIterator<Item = impl AsRef<[u8]>>;
+
+    /// Returns the number of locks that should have been released by `now`, the wall-clock time of this host. The [report](crate::Report)
+    /// shows the number. The leader calls this method once per report, between commands, so it must be cheap. The default is 0.
+    fn stuck_locks(&self, _now: LogTime) -> u64 {
+        0
+    }
 
     /// Removes and returns the state of the keys at or above `at`, with a copy of any state that both halves need. The result is sent to
     /// its new group as a snapshot, and restored there. Never called for hash partitions.

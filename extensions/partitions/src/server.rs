@@ -16,6 +16,8 @@ use crate::error::Error;
 use crate::map::Map;
 use crate::mutation::mutated;
 use crate::partition::Partition;
+use crate::planner::procedures::{ChooseSplitKey, TakeLeadership};
+use crate::report::sample::Sample;
 use crate::router::Router;
 use crate::rpc::Response;
 use crate::rpc::dedup::{Admission, DedupTable};
@@ -117,14 +119,11 @@ impl<S: Partition> Server<S> {
     }
 
     /// Starts the procedure with the id `id`. This match is the registry of all procedures.
-    #[allow(
-        clippy::match_single_binding,
-        clippy::needless_pass_by_value,
-        reason = "no procedure is defined yet"
-    )]
     fn start_procedure(&mut self, call: Call, id: u16, body: Bytes) {
-        let _ = &body;
         match id {
+            <Sample as Procedure<S>>::ID => self.start::<Sample>(call, body),
+            <TakeLeadership as Procedure<S>>::ID => self.start::<TakeLeadership>(call, body),
+            <ChooseSplitKey as Procedure<S>>::ID => self.start::<ChooseSplitKey>(call, body),
             _ => {
                 let reason = format!("host {} does not know procedure {id}; upgrade it", self.context.id);
                 self.respond(call, Err(Error::refused(reason)));
@@ -132,7 +131,6 @@ impl<S: Partition> Server<S> {
         }
     }
 
-    #[allow(dead_code, reason = "no procedure is defined yet")]
     fn start<P: Procedure<S>>(&mut self, call: Call, body: Bytes) {
         if self.procedures.contains(&(call.from, call.id)) {
             return;

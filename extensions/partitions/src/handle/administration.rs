@@ -12,8 +12,9 @@ use crate::key::Key;
 use crate::map::Map;
 use crate::map::change::Change;
 use crate::map::placement::Placement;
-use crate::map::plan::{Move, Plan};
+use crate::map::plan::Move;
 use crate::partition::Partition;
+use crate::planner::plan::Plan;
 use crate::timer::sleep;
 
 impl<S: Partition> Partitions<S> {
@@ -69,14 +70,6 @@ impl<S: Partition> Partitions<S> {
         to: impl Into<NodeId>,
     ) -> Result<(), Error> {
         self.run_moves(&[Move { group: group.into(), from: from.into(), to: to.into() }]).await
-    }
-
-    /// Returns the rebalancing plan for the current map, without executing it.
-    ///
-    /// # Errors
-    /// As for [`current_map`](Self::current_map).
-    pub async fn plan(&self) -> Result<Plan, Error> {
-        Ok(Plan::of(&*self.current_map().await?))
     }
 
     /// Starts all moves of a plan atomically, and waits until they are complete.

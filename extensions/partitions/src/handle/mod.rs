@@ -1,6 +1,7 @@
 //! [`Partitions`]: the public handle of one host's partitions, with its commands and queries.
 
 mod administration;
+mod balancing;
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::{fmt, io, mem};

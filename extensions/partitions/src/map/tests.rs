@@ -7,10 +7,10 @@ use proptest::prelude::*;
 
 use super::change::Change;
 use super::layout::{Layout, Scheme};
-use super::plan::{Move, Plan};
+use super::plan::Move;
 use super::*;
 use crate::tests::properties::covers_all_keys;
-use crate::{Error, mutation};
+use crate::{Error, Plan, mutation};
 
 fn hosts(count: u64) -> Vec<NodeId> {
     (1..=count).map(NodeId).collect()

@@ -27,7 +27,6 @@ pub(crate) trait Procedure<S: Partition>: Payload {
 
 impl<S: Partition> Router<S> {
     /// Executes `request` on `host`, which may be this host. Fails with [`Error::Unavailable`] if another host has not responded by `deadline`.
-    #[allow(dead_code, reason = "no procedure is defined yet")]
     pub(crate) async fn call<P: Procedure<S>>(
         &self,
         host: NodeId,

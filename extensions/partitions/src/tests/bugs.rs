@@ -34,6 +34,21 @@ const BUGS: &[Bug] = &[
 /// The bugs that only the tests in `map::tests` catch.
 const BUGS_OF_THE_MAP: &[&str] = &["map/open-group-given-up"];
 
+/// The bugs that the tests of the planner and of the report catch.
+const BUGS_OF_THE_PLANNER: &[&str] = &[
+    "planner/all-dead-hosts-replaced",
+    "planner/dead-host-gets-replicas",
+    "planner/host-replaced-at-once",
+    "planner/leaders-exchanged",
+    "planner/moves-in-progress-ignored",
+    "planner/rank-ignored",
+    "planner/replicas-exchanged",
+    "planner/unhealthy-group-balanced",
+    "planner/unhealthy-range-split",
+    "planner/zones-ignored",
+    "report/dead-voter-counted",
+];
+
 #[test]
 #[ignore = "takes long"]
 fn seeded_bugs_violate_their_properties() {
@@ -54,7 +69,7 @@ fn bug_list_covers_all_properties_and_mutations() {
     assert_eq!(BUGS.iter().map(|bug| bug.1).collect::<BTreeSet<_>>(), properties::ALL.into());
     let mut in_code = BTreeSet::new();
     collect_bug_names(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &mut in_code);
-    let listed = BUGS.iter().map(|bug| &bug.0).chain(BUGS_OF_THE_MAP);
+    let listed = BUGS.iter().map(|bug| &bug.0).chain(BUGS_OF_THE_MAP).chain(BUGS_OF_THE_PLANNER);
     assert_eq!(in_code, listed.map(|bug| (*bug).to_owned()).collect());
 }
 

@@ -1,0 +1,65 @@
+//! The report of the cluster, rebalancing plans and leadership transfers, from any host.
+
+use consensus_api::{GroupId, NodeId};
+
+use crate::error::Error;
+use crate::handle::Partitions;
+use crate::partition::Partition;
+use crate::planner::plan::Plan;
+use crate::planner::procedures::transfer_leader;
+use crate::report::{HostReport, HostState, Report, collect};
+use crate::timer::sleep;
+
+impl<S: Partition> Partitions<S> {
+    /// Asks every host for the state of its replicas, and returns the state of the cluster. The call needs no leader, and wakes no quiescent
+    /// group. An unreachable host delays it by [`probe_timeout`](crate::PartitionsConfig#structfield.probe_timeout).
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] if this host has no map yet. [`Error::Stopped`] if it has stopped.
+    pub async fn report(&self) -> Result<Report, Error> {
+        Ok(collect(&self.running.router, true).await?.1)
+    }
+
+    /// Returns the rebalancing plan for the current map and a new [`report`](Self::report), without executing it. An unreachable host gets
+    /// no replicas. A host that was just added may not respond yet, so the call waits for empty hosts, for at most
+    /// [`request_deadline`](crate::PartitionsConfig#structfield.request_deadline).
+    ///
+    /// # Errors
+    /// As for [`current_map`](Self::current_map).
+    pub async fn plan(&self) -> Result<Plan, Error> {
+        let context = self.context();
+        let deadline = context.after(context.config.request_deadline);
+        let is_awaited = |host: &HostReport| {
+            host.state == HostState::Unreachable && host.replicas == 0 && !host.is_draining
+        };
+        loop {
+            self.current_map().await?;
+            let (map, report) = collect(&self.running.router, true).await?;
+            if !report.hosts.iter().any(is_awaited) || context.clock.now() >= deadline {
+                return Ok(Plan::with_report(&map, &report));
+            }
+            sleep(&*context.clock, context.config.probe_timeout / 4).await;
+        }
+    }
+
+    /// Transfers the leadership of a group to the voter on the host `to`. The group's writes wait meanwhile, for at most 1 election timeout.
+    /// With [`balance_leaders`](crate::PlannerConfig#structfield.balance_leaders), the planner reverts an imbalance that this call causes.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with the reason why the leader stays. [`Error::Unavailable`] if the host does not respond, or the group has no
+    /// leader. After [`Error::OutcomeUnknown`] the call can be repeated.
+    pub async fn transfer_leader(
+        &self,
+        group: impl Into<GroupId>,
+        to: impl Into<NodeId>,
+    ) -> Result<(), Error> {
+        let (group, to) = (group.into(), to.into());
+        if !self.known_map().await?.hosts().any(|host| host == to) {
+            return Err(Error::refused(format!("there is no host {to}; choose a host of group {group}")));
+        }
+        if self.context().presence_at(to, group).await.is_none() {
+            return Err(Error::unavailable(format!("host {to} does not answer")));
+        }
+        transfer_leader(&self.running.router, group, to).await
+    }
+}

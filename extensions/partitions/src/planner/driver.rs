@@ -1,0 +1,128 @@
+//! The task that runs the planner on the leader of the map, once per `interval`, and executes its actions.
+//!
+//! The driver has no essential state. The map records each split, move and replacement before it begins, so the next leader of the map
+//! finds the work in progress there, and counts it towards the rate limits.
+
+use std::sync::Arc;
+
+use consensus_api::GroupId;
+use futures::future::join_all;
+
+use crate::error::Error;
+use crate::map::Map;
+use crate::map::change::Change;
+use crate::partition::Partition;
+use crate::planner::decide;
+use crate::planner::decision::{Action, Decisions};
+use crate::planner::history::{History, Subject};
+use crate::planner::procedures::{ChooseSplitKey, transfer_leader};
+use crate::report::{Report, collect};
+use crate::router::Router;
+use crate::statistics::PlannerReport;
+use crate::timer::sleep_until;
+
+/// Maximum number of actions that a [`PlannerReport`] lists.
+const ACTIONS_SHOWN_MAX: usize = 16;
+
+/// Runs a round in each interval in which this host leads the map.
+pub(crate) async fn run<S: Partition>(router: Arc<Router<S>>) {
+    let (context, config) = (&*router.context, &router.context.config.planner);
+    let (mut driver, mut round_at) = (None, context.after(config.interval));
+    loop {
+        sleep_until(&*context.clock, round_at).await;
+        round_at = context.after(config.interval);
+        if context.leads(GroupId::ZERO) {
+            let new = || Driver { history: History::default(), status: PlannerReport::new(context.id) };
+            driver.get_or_insert_with(new).run_round(&router).await;
+        } else {
+            driver = None;
+        }
+        *context.statistics.planner() = driver.as_ref().map(|driver| driver.status.clone());
+    }
+}
+
+/// The state of the planner during one leadership of the map.
+struct Driver {
+    history: History,
+    status: PlannerReport,
+}
+
+impl Driver {
+    async fn run_round<S: Partition>(&mut self, router: &Router<S>) {
+        let (context, config) = (&*router.context, &router.context.config.planner);
+        let Ok((map, report)) = collect(router, config.needs_sizes()).await else { return };
+        self.history.observe(&report);
+        let Decisions { mut actions, waits, .. } = decide(&map, &report, &self.history, config);
+        self.status.waits = waits.iter().map(ToString::to_string).collect();
+        // A deposed leader, or a leader with a stale map, must not act. An idle round omits the read, which would wake the map's group.
+        if !actions.is_empty() {
+            let is_current = context.current_map().await.is_ok_and(|current| current.epoch() == map.epoch());
+            if !is_current || !context.leads(GroupId::ZERO) {
+                self.status.waits.push("the map has changed during the round, which is repeated".to_owned());
+                actions.clear();
+            }
+        }
+        self.status.actions = actions.iter().take(ACTIONS_SHOWN_MAX).map(ToString::to_string).collect();
+        if actions.len() > ACTIONS_SHOWN_MAX {
+            self.status.actions.push(format!("{} more actions", actions.len() - ACTIONS_SHOWN_MAX));
+        }
+        let outcomes = join_all(actions.iter().map(|action| execute(router, &map, &report, *action))).await;
+        actions.into_iter().zip(outcomes).for_each(|(action, outcome)| self.record(action, outcome));
+    }
+
+    fn record(&mut self, action: Action, outcome: Result<(), Error>) {
+        let (host, Self { history, status }) = (self.status.host.0, self);
+        if let Action::Transfer(transfer) = action {
+            history.record_transfer(transfer);
+        }
+        if let Err(error) = outcome {
+            if let Action::Split(group) = action {
+                history.back_off(Subject::Split(group));
+            }
+            tracing::debug!(host, "the planner's action \"{action}\" has failed: {error}");
+            status.last_error = Some(format!("\"{action}\" has failed: {error}"));
+            return;
+        }
+        match action {
+            Action::ReplaceHost(_) => tracing::warn!(host, "{action}"),
+            Action::Split(_) | Action::Move(_) => tracing::info!(host, "{action}"),
+            Action::Transfer(_) => tracing::debug!(host, "{action}"),
+        }
+        *match action {
+            Action::ReplaceHost(_) => &mut status.replacements,
+            Action::Split(_) => &mut status.splits,
+            Action::Move(_) => &mut status.moves,
+            Action::Transfer(_) => &mut status.transfers,
+        } += 1;
+    }
+}
+
+/// Completes a transfer, or records another action in the map, where the reconcilers find it.
+async fn execute<S: Partition>(
+    router: &Router<S>,
+    map: &Map,
+    report: &Report,
+    action: Action,
+) -> Result<(), Error> {
+    let context = &*router.context;
+    match action {
+        Action::ReplaceHost(host) => context.change(Change::Drain(host)).await,
+        Action::Move(step) => context.change(Change::Move(vec![step])).await,
+        Action::Transfer(transfer) => transfer_leader(router, transfer.group, transfer.to).await,
+        Action::Split(group) => {
+            let leader = report.groups().find(|it| it.id == group).and_then(|group| group.leader);
+            let leader = leader.ok_or_else(|| Error::unavailable("the group has no leader"))?;
+            let deadline = context.after(context.config.request_deadline);
+            let at = router.call(leader, ChooseSplitKey(group), deadline).await?;
+            let no_key = || Error::refused("the state machine names no split key inside the range");
+            let range = map.partition_in(group).map(|partition| &partition.span);
+            let at = at.filter(|at| range.is_some_and(|range| range.cut(at).is_some())).ok_or_else(no_key)?;
+            let (latest, placement) = (context.latest.get(), map.placement(group));
+            if latest.placement(group) != placement || latest.partition_in(group) != map.partition_in(group) {
+                return Err(Error::unavailable("another split or move has begun in the group"));
+            }
+            let initial_members = placement.map(|placement| placement.hosts().to_vec()).unwrap_or_default();
+            context.change(Change::Split { at, initial_members }).await
+        }
+    }
+}

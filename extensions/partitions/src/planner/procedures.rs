@@ -1,0 +1,68 @@
+//! The procedures by which the planner acts on groups that have no replica on its own host.
+
+use consensus_api::{GroupId, Index, NodeId};
+use node::ReadLevel;
+use serde::{Deserialize, Serialize};
+
+use crate::error::Error;
+use crate::key::Key;
+use crate::partition::Partition;
+use crate::router::Router;
+use crate::rpc::procedure::Procedure;
+use crate::shard::Shard;
+
+/// Makes the receiving host the leader of the group. The request goes to the new leader, so a dead target never pauses the group's writes.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct TakeLeadership(GroupId);
+
+impl<S: Partition> Procedure<S> for TakeLeadership {
+    const ID: u16 = 41;
+
+    type Output = ();
+
+    async fn serve(self, router: &Router<S>) -> Result<(), Error> {
+        let (context, Self(group)) = (&*router.context, self);
+        if context.leads(group) {
+            return Ok(());
+        }
+        if group == GroupId::ZERO {
+            return Ok(context.map_replica.transfer_leadership(Some(context.id)).await?);
+        }
+        let replica = context.replica(group).ok_or_else(|| no_replica(context.id, group))?;
+        Ok(replica.transfer_leadership(Some(context.id)).await?)
+    }
+}
+
+/// Transfers the leadership of `group` to the host `to`.
+pub(crate) async fn transfer_leader<S: Partition>(
+    router: &Router<S>,
+    group: GroupId,
+    to: NodeId,
+) -> Result<(), Error> {
+    let context = &*router.context;
+    let deadline = context.after(context.config.request_deadline);
+    match router.call(to, TakeLeadership(group), deadline).await {
+        Err(Error::Unavailable { reason }) if context.clock.now() >= deadline => Err(Error::unknown(reason)),
+        outcome => outcome,
+    }
+}
+
+/// Requests the key at which the receiving host's replica would split the group's range.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ChooseSplitKey(pub(super) GroupId);
+
+impl<S: Partition> Procedure<S> for ChooseSplitKey {
+    const ID: u16 = 42;
+
+    type Output = Option<Key>;
+
+    async fn serve(self, router: &Router<S>) -> Result<Option<Key>, Error> {
+        let (context, Self(group)) = (&*router.context, self);
+        let replica = context.replica(group).ok_or_else(|| no_replica(context.id, group))?;
+        Ok(replica.read_at(ReadLevel::AtLeast(Index::ZERO), |_: &Shard<S>| None).await?)
+    }
+}
+
+fn no_replica(host: NodeId, group: GroupId) -> Error {
+    Error::refused(format!("host {host} has no replica of group {group}; choose a host of that group"))
+}

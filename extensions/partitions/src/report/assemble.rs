@@ -1,0 +1,180 @@
+//! Combines a map and the hosts' samples into a [`Report`]. A pure function.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use consensus_api::{GroupId, NodeId};
+
+use crate::map::placement::{Placement, Stage};
+use crate::map::{Map, MapEntry};
+use crate::mutation::mutated;
+use crate::report::sample::{Page, ReplicaSample};
+use crate::report::{
+    GroupHealth, GroupReport, HostReport, HostState, PartitionReport, ReplicaReport, ReplicaRole, Report,
+    SplitReport,
+};
+
+/// For each host, all its replicas, or its state if it has not sent them. A missing host counts as unreachable.
+pub(super) type Responses = BTreeMap<NodeId, Result<Page, HostState>>;
+
+pub(super) fn assemble(reporter: NodeId, map: &Map, responses: &Responses) -> Report {
+    let samples = Samples { map, responses };
+    let partitions: Vec<_> = map.partitions().iter().map(|entry| samples.partition(entry)).collect();
+    let mut hosts: BTreeMap<_, _> = map.hosts().map(|id| (id, samples.host(id))).collect();
+    for PartitionReport { group, bytes, .. } in &partitions {
+        for replica in &group.replicas {
+            hosts.entry(replica.host).and_modify(|host| {
+                host.replicas += 1;
+                host.leaders += usize::from(group.leader == Some(host.id));
+                host.bytes = host.bytes.saturating_add(bytes.unwrap_or_default());
+            });
+        }
+    }
+    let voters = samples.group(GroupId::ZERO);
+    let planner = voters.leader.and_then(|leader| samples.page(leader)?.planner.clone());
+    Report {
+        reporter,
+        epoch: map.epoch(),
+        hosts: hosts.into_values().collect(),
+        map: voters,
+        partitions,
+        planner,
+    }
+}
+
+struct Samples<'a> {
+    map: &'a Map,
+    responses: &'a Responses,
+}
+
+impl Samples<'_> {
+    fn page(&self, host: NodeId) -> Option<&Page> {
+        self.responses.get(&host)?.as_ref().ok()
+    }
+
+    fn state(&self, host: NodeId) -> HostState {
+        match self.responses.get(&host) {
+            Some(Ok(_)) => HostState::Up,
+            Some(Err(state)) => *state,
+            None => HostState::Unreachable,
+        }
+    }
+
+    fn sample(&self, host: NodeId, group: GroupId) -> Option<&ReplicaSample> {
+        let replicas = &self.page(host)?.replicas;
+        replicas.get(replicas.binary_search_by_key(&group, |replica| replica.group).ok()?)
+    }
+
+    fn host(&self, id: NodeId) -> HostReport {
+        HostReport {
+            id,
+            address: self.map.address(id).to_owned(),
+            zone: self.page(id).and_then(|page| page.zone.clone()),
+            state: self.state(id),
+            is_draining: self.map.is_draining(id),
+            leader_rank: self.page(id).and_then(|page| page.leader_rank),
+            replicas: 0,
+            leaders: 0,
+            bytes: 0,
+        }
+    }
+
+    #[allow(clippy::cast_precision_loss, reason = "rates are approximate")]
+    fn partition(&self, entry: &MapEntry) -> PartitionReport {
+        let group = self.group(entry.group);
+        let samples = group.replicas.iter().filter_map(|replica| {
+            Some((
+                self.sample(replica.host, entry.group)?,
+                self.page(replica.host)?.period.as_secs_f64().max(1.0),
+            ))
+        });
+        let rate = |count: fn(&ReplicaSample) -> u64| {
+            samples.clone().fold(0.0, |sum, (sample, seconds)| sum + count(sample) as f64 / seconds)
+        };
+        let usages = samples.clone().filter_map(|(sample, _)| Some((sample.applied, sample.usage?)));
+        let usage = usages.max_by_key(|(applied, _)| *applied).map(|(_, usage)| usage);
+        PartitionReport {
+            span: entry.span.clone(),
+            split: entry
+                .split
+                .as_ref()
+                .map(|it| SplitReport { at: it.at.clone(), group: self.group(it.group) }),
+            bytes: usage.and_then(|usage| usage.bytes),
+            writes_per_second: rate(|sample| sample.requests.writes),
+            reads_per_second: rate(|sample| sample.requests.reads),
+            stuck_locks: usage.map_or(0, |usage| usage.stuck_locks),
+            group,
+        }
+    }
+
+    fn group(&self, id: GroupId) -> GroupReport {
+        let placement = self.map.placement(id);
+        let mut hosts: BTreeSet<NodeId> = placement.into_iter().flat_map(Placement::replicas).collect();
+        let samples: Vec<&ReplicaSample> = hosts.iter().filter_map(|host| self.sample(*host, id)).collect();
+        let is_joining = |host: &NodeId| placement.is_some_and(|it| it.joining().contains(host));
+        // The most advanced replica knows the voters best. Without any, the map does.
+        let members = samples.iter().filter(|sample| !sample.voters.is_empty());
+        let voters = match members.max_by_key(|sample| (sample.commit, sample.role == ReplicaRole::Leader)) {
+            Some(sample) => sample.voters.clone(),
+            None => hosts.iter().copied().filter(|host| !is_joining(host)).collect(),
+        };
+        hosts.extend(&voters);
+        let commit = samples.iter().map(|sample| sample.commit).max().unwrap_or_default();
+        let replica = |host: NodeId| {
+            let sample = self.sample(host, id);
+            let (role, problem) = match sample {
+                Some(sample) => (sample.role, sample.problem.clone()),
+                None if self.state(host) != HostState::Up => (ReplicaRole::Unknown, None),
+                None => (ReplicaRole::Down, Some("the host has not started the replica".to_owned())),
+            };
+            ReplicaReport {
+                host,
+                role,
+                is_voter: voters.contains(&host),
+                is_joining: is_joining(&host),
+                is_leaving: placement.is_some_and(|it| it.leaving().contains(&host)),
+                lag_entries: sample.map(|sample| commit.0.saturating_sub(sample.applied.0)),
+                problem,
+            }
+        };
+        let replicas: Vec<ReplicaReport> = hosts.iter().copied().map(replica).collect();
+        let (leader, copies) =
+            (leader_among(&samples, &replicas), placement.map_or(0, |it| it.hosts().len()));
+        let health = self.health(&replicas, copies, leader.is_some());
+        GroupReport {
+            id,
+            leader: leader.filter(|_| health != GroupHealth::NoQuorum),
+            health,
+            is_serving: self.map.stage(id) == Some(Stage::Serving),
+            copies,
+            replicas,
+        }
+    }
+
+    /// Returns the health of a group. A voter on a host without statistics is assumed to work.
+    fn health(&self, replicas: &[ReplicaReport], copies: usize, has_leader: bool) -> GroupHealth {
+        let voters = replicas.iter().filter(|replica| replica.is_voter);
+        let unknown =
+            voters.clone().filter(|voter| self.state(voter.host) == HostState::NoStatistics).count();
+        let working = voters.clone().filter(|voter| voter.is_working_voter()).count() + unknown;
+        let mut lacks_copies = working < copies;
+        lacks_copies &= !mutated("report/dead-voter-counted");
+        if 2 * working <= voters.count() {
+            GroupHealth::NoQuorum
+        } else if !has_leader && unknown == 0 {
+            GroupHealth::NoLeader
+        } else if lacks_copies {
+            GroupHealth::UnderReplicated
+        } else if unknown > 0 {
+            GroupHealth::Unknown
+        } else {
+            GroupHealth::Healthy
+        }
+    }
+}
+
+/// Returns the leader of the highest generation that any replica knows, unless that leader itself reports another role.
+fn leader_among(samples: &[&ReplicaSample], replicas: &[ReplicaReport]) -> Option<NodeId> {
+    let (_, leader) = samples.iter().filter_map(|sample| Some((sample.generation, sample.leader?))).max()?;
+    let role = replicas.iter().find(|replica| replica.host == leader)?.role;
+    matches!(role, ReplicaRole::Leader | ReplicaRole::Unknown).then_some(leader)
+}

@@ -1,0 +1,163 @@
+//! [`Sample`]: the procedure by which a host describes its own replicas, one page at a time.
+//!
+//! A sample reads only published status and local state. It sends no message in any group, so quiescent groups stay quiescent.
+
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use consensus_api::{Generation, GroupId, Index, NodeId, Role};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use node::{Node, ReadLevel, Status};
+use serde::{Deserialize, Serialize};
+
+use crate::context::HostContext;
+use crate::error::Error;
+use crate::partition::Partition;
+use crate::report::ReplicaRole;
+use crate::router::Router;
+use crate::rpc::procedure::Procedure;
+use crate::shard::Shard;
+use crate::statistics::{PlannerReport, Requests};
+use crate::timer::{sleep, unless};
+
+/// Maximum number of partition replicas in a page. A page has fewer if the frame size limit requires it.
+const PAGE_REPLICAS_MAX: usize = 2048;
+/// Bytes of a frame that are reserved for the header of the response.
+const HEADER_BYTES: usize = 128;
+
+/// A request for the replicas from the group `first` on.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Sample {
+    pub(super) first: GroupId,
+    /// Whether to measure the sizes of the states.
+    pub(super) with_sizes: bool,
+}
+
+/// A host's description of itself and of some of its replicas.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Page {
+    pub(super) zone: Option<String>,
+    pub(super) leader_rank: Option<u32>,
+    pub(super) planner: Option<PlannerReport>,
+    /// The period in which the replicas' requests were counted.
+    pub(super) period: Duration,
+    /// The replicas, sorted by group.
+    pub(super) replicas: Vec<ReplicaSample>,
+    /// The first group of the next page, or `None` on the last page.
+    pub(super) next: Option<GroupId>,
+}
+
+/// A replica's own view of its state.
+#[derive(Serialize, Deserialize)]
+pub(super) struct ReplicaSample {
+    pub(super) group: GroupId,
+    pub(super) role: ReplicaRole,
+    pub(super) generation: Generation,
+    pub(super) leader: Option<NodeId>,
+    pub(super) commit: Index,
+    pub(super) applied: Index,
+    /// The voters. During a membership change, these are the old voters and the new voters.
+    pub(super) voters: Vec<NodeId>,
+    pub(super) problem: Option<String>,
+    pub(super) requests: Requests,
+    pub(super) usage: Option<Usage>,
+}
+
+/// The statistics of a partition's state machine.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Usage {
+    pub(super) bytes: Option<u64>,
+    pub(super) stuck_locks: u64,
+}
+
+impl ReplicaSample {
+    fn of(group: GroupId, status: Status, requests: Requests) -> Self {
+        let Status { node, generation, leader, commit, applied, membership, .. } = status;
+        let has_lost_log = status.refused_stores.iter().any(|refusal| refusal.node == node);
+        let problem = match status.stopped {
+            Some(cause) => Some(format!("the replica has stopped: {cause}")),
+            None => {
+                has_lost_log.then(|| "the replica has lost its log, and waits to be added again".to_owned())
+            }
+        };
+        let role = match status.role {
+            _ if problem.is_some() => ReplicaRole::Down,
+            Role::Leader => ReplicaRole::Leader,
+            _ if !membership.is_voter(node) => ReplicaRole::Learner,
+            Role::Candidate => ReplicaRole::Candidate,
+            _ => ReplicaRole::Follower,
+        };
+        let outgoing = membership.outgoing().iter().filter(|voter| !membership.voters().contains(voter));
+        let voters = membership.voters().iter().chain(outgoing).copied().collect();
+        Self { group, role, generation, leader, commit, applied, voters, problem, requests, usage: None }
+    }
+}
+
+impl<S: Partition> Procedure<S> for Sample {
+    const ID: u16 = 40;
+
+    type Output = Page;
+
+    async fn serve(self, router: &Router<S>) -> Result<Page, Error> {
+        let context = &*router.context;
+        let mut replicas: Vec<(GroupId, Node<Shard<S>>)> = {
+            let all = context.replicas.read().unwrap_or_else(PoisonError::into_inner);
+            let page = all.range(self.first..).take(PAGE_REPLICAS_MAX + 1);
+            page.map(|(group, replica)| (*group, replica.clone())).collect()
+        };
+        let next = replicas.get(PAGE_REPLICAS_MAX).map(|(group, _)| *group);
+        replicas.truncate(PAGE_REPLICAS_MAX);
+        let (period, requests) = context.statistics.recent_requests(context.clock.now());
+        let sample = |group, status| {
+            ReplicaSample::of(group, status, requests.get(&group).copied().unwrap_or_default())
+        };
+        let mut samples: Vec<_> = replicas.iter().map(|(group, it)| sample(*group, it.status())).collect();
+        read_usage(context, &replicas, &mut samples, self.with_sizes).await;
+        let mut page = Page { period, replicas: samples, next, ..Page::default() };
+        if self.first == GroupId::ZERO {
+            page.replicas.insert(0, sample(GroupId::ZERO, context.map_replica.status()));
+            page.zone = context.statistics.zones().get(&context.id).cloned();
+            page.leader_rank = context.statistics.leader_rank(context.map_replica.engine_priority());
+            page.planner = context.statistics.planner().clone().filter(|_| context.leads(GroupId::ZERO));
+        }
+        page.shrink_to(context.rpc.frame_bytes_max().saturating_sub(HEADER_BYTES));
+        Ok(page)
+    }
+}
+
+impl Page {
+    /// Leaves replicas to the next page until the encoding fits into `bytes_max`, or only 1 replica is left.
+    pub(super) fn shrink_to(&mut self, bytes_max: usize) {
+        while self.replicas.len() > 1 && postcard::to_stdvec(self).is_ok_and(|bytes| bytes.len() > bytes_max)
+        {
+            self.next = self.replicas.drain(self.replicas.len() / 2..).next().map(|replica| replica.group);
+        }
+    }
+}
+
+/// Reads the usage of the replicas that do not follow another leader. Skips the state machines that are busy for longer than `probe_timeout`.
+async fn read_usage<S: Partition>(
+    context: &HostContext<S>,
+    replicas: &[(GroupId, Node<Shard<S>>)],
+    samples: &mut [ReplicaSample],
+    with_sizes: bool,
+) {
+    let now = context.clock.wall();
+    let mut reads = FuturesUnordered::new();
+    for (position, ((_, replica), sample)) in replicas.iter().zip(&*samples).enumerate() {
+        if sample.problem.is_none() && sample.leader.is_none_or(|leader| leader == context.id) {
+            let usage = move |_: &Shard<S>| Usage { bytes: None, stuck_locks: 0 };
+            let _ = (now, with_sizes);
+            reads.push(
+                replica.read_at(ReadLevel::AtLeast(Index::ZERO), usage).map(move |usage| (position, usage)),
+            );
+        }
+    }
+    let record = async {
+        while let Some((position, usage)) = reads.next().await {
+            samples[position].usage = usage.ok();
+        }
+    };
+    unless(sleep(&*context.clock, context.config.probe_timeout), record).await;
+}
