@@ -57,6 +57,20 @@ impl<D: DiskStateMachine> OnDisk<D> {
         Store::open(directory.as_ref(), Some(initial.as_ref()), Box::new(open)).map(Self::of_store)
     }
 
+    /// Takes a consistent view of the database, and returns the function that copies the view and stores `records` in the copy. A state
+    /// machine that wraps this state transfers its own records in this way.
+    ///
+    /// # Errors
+    /// The error of [`DiskStateMachine::export`].
+    #[doc(hidden)]
+    pub fn export_with(&self, records: Records) -> Result<ExportFn, Failure> {
+        let (export, store) = (Handle(self.store.clone()).export()?, self.store.clone());
+        Ok(Box::new(move |directory| {
+            export(directory)?;
+            store.files.store_records(directory, &records).map(drop).map_err(|error| store.fail(error))
+        }))
+    }
+
     fn of_store(store: Store<D>) -> Self {
         Self { current: store.current(), store: Arc::new(store) }
     }

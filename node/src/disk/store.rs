@@ -151,6 +151,14 @@ impl<D: DiskStateMachine> Files<D> {
         }
     }
 
+    /// Opens the database in `directory`, and stores `records` in it durably.
+    pub(super) fn store_records(&self, directory: &Path, records: &Records) -> Result<D, DiskError> {
+        let database = (self.open)(directory)?;
+        commit(&database, 0, &mut |_| Ok(records.clone()))?;
+        database.flush()?;
+        Ok(database)
+    }
+
     /// Stores `records` in the database in `staged`, and makes it the database with this number.
     ///
     /// The rename is the only step that changes the current database, so a crash leaves either the old or the new database.
@@ -161,10 +169,8 @@ impl<D: DiskStateMachine> Files<D> {
         digest: Option<[u8; 16]>,
         mut records: Records,
     ) -> Result<Opened<D>, DiskError> {
-        let database = (self.open)(staged)?;
         records.push((ORIGIN_KEY, std::iter::once(1).chain(digest.into_iter().flatten()).collect()));
-        commit(&database, 0, &mut |_| Ok(records.clone()))?;
-        database.flush()?;
+        let database = self.store_records(staged, &records)?;
         for (key, value) in &records {
             if database.record(*key)?.as_ref() != Some(value) {
                 let remedy = "`DiskStateMachine::apply` must store and commit each record, and `record` must return it";

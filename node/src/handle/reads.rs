@@ -73,6 +73,19 @@ impl<S: StateMachine, D> Node<S, D> {
         }
     }
 
+    /// Runs blocking `work` on the pool for reads, which a simulator runs deterministically.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if `work` panics.
+    #[doc(hidden)]
+    pub async fn run_blocking<A: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> A + Send + 'static,
+    ) -> Result<A, Error> {
+        let panicked = |message| Error::Refused { reason: format!("blocking work panicked: {message}") };
+        self.shared().pool.call(work).await.map_err(panicked)
+    }
+
     /// Runs `evaluate` on the pool, unless no thread is free before `deadline`.
     async fn evaluate_on_pool<A: Send + 'static>(
         &self,
