@@ -12,6 +12,7 @@ use tokio::runtime::Handle;
 use crate::config::PartitionsConfig;
 use crate::context::HostContext;
 use crate::handle::{Partitions, listener_factory};
+use crate::image::Exports;
 use crate::key::Key;
 use crate::map::layout::{Layout, Scheme};
 use crate::map::machine::{LatestMap, MapMachine};
@@ -22,7 +23,8 @@ use crate::replica_manager::{Configure, ReplicaManager};
 use crate::router::Router;
 use crate::rpc::Rpc;
 use crate::server::Server;
-use crate::shard::{Factory, Shard};
+use crate::shard::Shard;
+use crate::shard::factory::Factory;
 use crate::statistics::Statistics;
 use crate::timer::unless;
 
@@ -48,9 +50,16 @@ impl<S: Partition> Partitions<S> {
         host: &Host<D, E>,
         empty: impl Fn() -> S + Send + Sync + 'static,
     ) -> PartitionsBuilder<S, D, E> {
+        Self::with_factory(host, Factory::Memory(Arc::new(empty)))
+    }
+
+    pub(crate) fn with_factory<D: 'static, E: 'static>(
+        host: &Host<D, E>,
+        factory: Factory<S>,
+    ) -> PartitionsBuilder<S, D, E> {
         PartitionsBuilder {
             host: host.clone(),
-            factory: Arc::new(empty),
+            factory,
             hosts: Vec::new(),
             scheme: None,
             copies: None,
@@ -145,10 +154,7 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
         self.config.check()?;
         let layout = self.layout()?;
         let Self { host, factory, config, configure_map, configure_shard, .. } = self;
-        if factory().applied().is_some() {
-            let problem = "keeps its state on a disk of its own, which partitions cannot move or split";
-            return Err(OptionError::new("state machine", problem).into());
-        }
+        factory.check()?;
         let (id, clock, latest) = (host.id(), host.clock(), Arc::new(LatestMap::default()));
         let rpc = Rpc::new(host.channel(CHANNEL)?, clock.clone(), config.probe_timeout);
         let voters = layout.as_ref().map_or(&[][..], Layout::map_voters);
@@ -173,6 +179,8 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
             replicas,
             applied_epoch,
             is_stopped,
+            is_on_disk: factory.is_on_disk(),
+            exports: Exports::default(),
         });
         let router = Arc::new(Router::new(context.clone()));
         let listener_factory = listener_factory(host.clone());

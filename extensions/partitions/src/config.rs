@@ -22,6 +22,8 @@ options! {
         changes_max: usize = [4] in [1 ..= 1024],
         /// Maximum bytes per chunk when a split transfers the keys above the split key. Lowered if the new group's command size limit requires it.
         piece_bytes_max: usize = [256 KiB] in [1 ..= 32 MiB],
+        /// Maximum number of chunks of a split that are in flight. Their total size should cover the bandwidth times 2 round trips.
+        inflight_pieces_max: usize = [32] in [1 ..= 1024],
         /// Maximum bytes of other hosts' requests in flight on this host. Further requests are rejected, and their routers retry them.
         served_bytes_max: usize = [64 MiB] in [1 ..],
         /// The options of the planner, which balances, splits and repairs the partitions.

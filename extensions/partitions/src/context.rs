@@ -11,6 +11,7 @@ use node::Node;
 
 use crate::config::PartitionsConfig;
 use crate::error::Error;
+use crate::image::Exports;
 use crate::map::Map;
 use crate::map::change::Change;
 use crate::map::machine::{LatestMap, MapMachine};
@@ -38,6 +39,9 @@ pub(crate) struct HostContext<S: Partition> {
     /// The epoch of the last map that the replica manager has applied.
     pub(crate) applied_epoch: AtomicU64,
     pub(crate) is_stopped: AtomicBool,
+    /// True if the partitions keep their states on disk.
+    pub(crate) is_on_disk: bool,
+    pub(crate) exports: Exports,
 }
 
 impl<S: Partition> HostContext<S> {
@@ -47,7 +51,6 @@ impl<S: Partition> HostContext<S> {
 
     /// Returns true once every host runs this program or a later program. The result never changes back, and an older program can no longer
     /// join or restart. Only then may a group receive a command, or write a snapshot format, that release 0.1.1 cannot read.
-    #[allow(dead_code, reason = "no new format is defined yet")]
     pub(crate) fn is_upgraded(&self) -> bool {
         self.latest.is_upgraded()
     }

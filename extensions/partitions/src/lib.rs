@@ -11,6 +11,8 @@
 //! | `shard` | The state machine of a partition. It wraps the user's state machine, and records in its own log which keys it serves. |
 //! | `router`, `server`, `rpc` | Routing of a request to a replica, with at-most-once execution of commands. |
 //! | `remote` | Clients in other processes, and their service on the client port. |
+//! | `directories` | The databases of partitions on disk. |
+//! | `export`, `import` | The image of a partition, for backups. |
 //! | `replica_manager` | Starting and removing the replicas of this host. |
 //! | `reconciler` | Executing the steps of splits and moves. |
 //! | `report`, `statistics` | Collecting the state of all hosts and replicas. |
@@ -24,11 +26,20 @@
 //!   restart.
 //! * **Recorded first.** A split or a move is in the map before its first step, and any host may repeat any step.
 
+mod any_replica;
 mod builder;
+mod chunks;
 mod config;
 mod context;
+mod directories;
+mod disk_partition;
 mod error;
+#[allow(dead_code, reason = "backups are not written yet")]
+mod export;
 mod handle;
+mod image;
+#[allow(dead_code, reason = "backups are not written yet")]
+mod import;
 mod key;
 mod map;
 mod mutation;
@@ -50,6 +61,7 @@ mod timer;
 
 pub use builder::PartitionsBuilder;
 pub use config::{PartitionsConfig, PlannerConfig};
+pub use disk_partition::{DiskPartition, Page};
 pub use error::Error;
 pub use handle::Partitions;
 pub use key::{Key, KeyRange};

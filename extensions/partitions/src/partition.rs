@@ -2,13 +2,16 @@
 
 use consensus_api::{LogTime, Queryable};
 
+use crate::key::Key;
+
 /// The state machine of a partition. Each partition has its own instance, which holds the keys of that partition.
 ///
 /// An implementation must guarantee the following, in addition to the contract of [`StateMachine`](consensus_api::StateMachine):
 /// 1. **Declared keys.** A command or a query touches only the keys that [`keys`](Self::keys) and [`query_keys`](Self::query_keys)
 ///    return. Both functions depend only on their argument, in every version of the program.
 /// 2. **Lossless splits.** After [`split_off`](Self::split_off), each half responds for its keys as the whole would have.
-/// 3. **All state is in snapshots.** [`applied`](consensus_api::StateMachine::applied) is `None`.
+/// 3. **All state is in snapshots.** [`applied`](consensus_api::StateMachine::applied) is `None`. For a state in a database, implement
+///    [`DiskPartition`](crate::DiskPartition) instead.
 ///
 /// The state machine receives only commands and queries whose keys all belong to its partition at that position of the log.
 ///
@@ -39,4 +42,20 @@ pub trait Partition: Queryable + Sized {
     /// its new group as a snapshot, and restored there. Never called for hash partitions.
     #[must_use]
     fn split_off(&mut self, at: &[u8]) -> Self;
+
+    /// Returns the approximate size of the state in bytes. The method runs between commands, so it should read a counter. The result
+    /// need not be equal on all replicas.
+    ///
+    /// With the default, `None`, the host measures the size of a snapshot, and caches the result.
+    fn size_bytes(&self) -> Option<u64> {
+        None
+    }
+
+    /// Returns a key that divides the state into 2 parts of about equal size. The method is called once for each automatic split. The
+    /// result need not be equal on all replicas.
+    ///
+    /// With the default, `None`, a range in memory splits only at the keys that you pass to [`split`](crate::Partitions::split).
+    fn split_key(&self) -> Option<Key> {
+        None
+    }
 }

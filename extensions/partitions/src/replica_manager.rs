@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use consensus_api::{GroupId, StartError, Time};
+use consensus_api::{Failure, GroupId, Time};
 use futures::future::OptionFuture;
 use node::{Choice, GroupBuilder, Host};
 
@@ -20,7 +20,8 @@ use crate::map::placement::{Placement, Stage};
 use crate::mutation::mutated;
 use crate::partition::Partition;
 use crate::rpc::message::Incarnation;
-use crate::shard::{Factory, Shard};
+use crate::shard::Shard;
+use crate::shard::factory::Factory;
 use crate::timer::sleep;
 
 /// A function that applies the user's options to a group before the group starts.
@@ -76,25 +77,24 @@ impl<S: Partition, D: 'static, E: Choice + 'static> ReplicaManager<S, D, E> {
 
     async fn apply_map(&mut self, map: &Map) {
         let (me, mut failures) = (self.context.id, Vec::new());
+        let logs: BTreeSet<GroupId> = self.host.groups().into_iter().collect();
         for (group, placement) in map.groups().filter(|(group, _)| *group != GroupId::ZERO) {
             if placement.has_replica_on(me) && self.context.replica(group).is_none() {
                 if mutated("replica-manager/new-group-bootstrapped-again") {
                     let is_new = placement.stage == Stage::Opening;
                     OptionFuture::from(is_new.then(|| self.host.remove(group))).await;
                 }
-                failures.extend(self.start(group, placement).err().map(|error| (group, error.to_string())));
+                let started = self.start(group, placement, logs.contains(&group)).await;
+                failures.extend(started.err().map(|error| (group, error.to_string())));
                 // Thousands of starts must not starve the groups that already run.
                 tokio::task::yield_now().await;
             }
         }
         let is_assigned =
             |group: GroupId| map.placement(group).is_some_and(|placement| placement.has_replica_on(me));
-        for group in
-            self.host.groups().into_iter().filter(|group| map.has_allocated(*group) && !is_assigned(*group))
-        {
-            let replica = self.context.replicas_mut().remove(&group);
-            failures.extend(self.host.remove(group).await.err().map(|error| (group, error.to_string())));
-            drop(replica);
+        let stored: BTreeSet<GroupId> = logs.into_iter().chain(self.factory.groups()).collect();
+        for group in stored.into_iter().filter(|group| map.has_allocated(*group) && !is_assigned(*group)) {
+            failures.extend(self.remove(group).await.err().map(|error| (group, error.to_string())));
         }
         for (group, cause) in failures.iter().filter(|(group, _)| !self.failing.contains(group)) {
             tracing::error!(
@@ -104,12 +104,22 @@ impl<S: Partition, D: 'static, E: Choice + 'static> ReplicaManager<S, D, E> {
         self.failing = failures.into_iter().map(|(group, _)| group).collect();
     }
 
-    fn start(&self, group: GroupId, placement: &Placement) -> Result<(), StartError> {
-        let builder = self.host.group(group, placement.initial_members(), Shard::new(self.factory.clone()));
+    /// Removes the log, and then the directory of a state on disk. A log without its database could not start again.
+    async fn remove(&self, group: GroupId) -> Result<(), Failure> {
+        let replica = self.context.replicas_mut().remove(&group);
+        self.host.remove(group).await.map_err(|error| Failure(error.to_string()))?;
+        drop(replica);
+        self.factory.remove(&self.context.map_replica, group).await
+    }
+
+    async fn start(&self, group: GroupId, placement: &Placement, has_log: bool) -> Result<(), Failure> {
+        let shard = self.factory.open(&self.context.map_replica, group, has_log).await?;
+        let builder = self.host.group(group, placement.initial_members(), shard);
         let builder = (self.configure_shard)(builder);
         // After the bootstrap, each initial member's log holds the membership. A replica without a log must never bootstrap the group again.
         let bootstraps = placement.stage == Stage::Bootstrapping && placement.is_settled_on(self.context.id);
-        let replica = if bootstraps { builder.start() } else { builder.join().start() }?;
+        let replica = if bootstraps { builder.start() } else { builder.join().start() };
+        let replica = replica.map_err(|error| Failure(error.to_string()))?;
         self.context.replicas_mut().insert(group, replica.of_any_engine());
         Ok(())
     }

@@ -19,7 +19,10 @@ use crate::map::placement::{Placement, Stage};
 use crate::mutation::mutated;
 use crate::partition::Partition;
 use crate::rpc::message::Kind;
+use crate::shard::once::{Once, RequestId};
+use crate::shard::request::{OnceCommand, ShardCommand, once_bytes, step_bytes};
 use crate::shard::request::{Reply, Request};
+use crate::shard::transfer::{Progress, Step};
 use crate::span::Span;
 use crate::timer::{sleep, unless};
 
@@ -60,6 +63,34 @@ impl<S: Partition> Router<S> {
             }
             backoff = (backoff * 2).min(context.config.probe_timeout / 4);
         }
+    }
+
+    /// Makes an attempt at an exactly-once command. `command` is the encoding of the user's command.
+    ///
+    /// [`Error::Apart`] is final: no attempt was or will be applied. Any other error describes only this attempt.
+    #[allow(dead_code, reason = "remote clients do not send such commands yet")]
+    pub(crate) async fn propose_once(
+        &self,
+        id: RequestId,
+        command: &[u8],
+    ) -> Result<Once<S::Response>, Error> {
+        self.wait_for_upgrade(self.context.after(self.context.config.request_deadline)).await?;
+        self.route::<OnceCommand<S::Command>>(once_bytes(id, command).map_err(Error::unreadable)?).await
+    }
+
+    /// Proposes a step to `group` through a local or remote replica.
+    pub(crate) async fn send_step(&self, group: GroupId, step: &Step) -> Result<Progress, Error> {
+        let (context, bytes) = (&*self.context, step_bytes(step).map_err(Error::unreadable)?);
+        let shard_command = ShardCommand::<S::Command>::decode(bytes.clone()).map_err(Error::unreadable)?;
+        let (map, deadline) = (context.latest.get(), context.after(context.config.request_deadline));
+        self.send_to_group(&map, group, shard_command, &bytes, deadline).await?.into_progress()
+    }
+
+    /// Waits until all hosts can apply the commands that release 0.1.1 lacks.
+    pub(crate) async fn wait_for_upgrade(&self, deadline: Time) -> Result<(), Error> {
+        let upgraded = self.context.map_where(deadline, |_| self.context.is_upgraded()).await?;
+        let reason = "the request needs a newer program on all hosts; upgrade every host, or start the hosts that are down";
+        upgraded.map(drop).ok_or_else(|| Error::unavailable(reason))
     }
 
     async fn attempt<R: Request<S>>(&self, map: &Map, bytes: &Bytes, deadline: Time) -> Attempt<R::Output> {
@@ -172,7 +203,7 @@ impl<S: Partition> Router<S> {
         })
     }
 
-    async fn wait_until_unreachable(&self, host: NodeId, group: GroupId) {
+    pub(crate) async fn wait_until_unreachable(&self, host: NodeId, group: GroupId) {
         loop {
             sleep(&*self.context.clock, self.context.config.probe_timeout).await;
             if self.context.rpc.probe(host, group).await.is_err() {

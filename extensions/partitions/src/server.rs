@@ -13,6 +13,8 @@ use futures::{FutureExt, StreamExt};
 
 use crate::context::HostContext;
 use crate::error::Error;
+use crate::export::{BeginExport, EndExport, ReadExport};
+use crate::import::Inspect;
 use crate::map::Map;
 use crate::mutation::mutated;
 use crate::partition::Partition;
@@ -23,7 +25,7 @@ use crate::rpc::Response;
 use crate::rpc::dedup::{Admission, DedupTable};
 use crate::rpc::message::{CallId, Head, Incarnation, Kind};
 use crate::rpc::procedure::Procedure;
-use crate::shard::request::{Request, ShardCommand, ShardQuery, encode_with_header};
+use crate::shard::request::{OnceCommand, Request, ShardCommand, ShardQuery, encode_with_header, is_once};
 
 /// Bytes that a call counts towards `served_bytes_max`, in addition to its body.
 const CALL_BYTES: usize = 1024;
@@ -110,6 +112,9 @@ impl<S: Partition> Server<S> {
                     return self.respond(call, Err(Error::unknown(reason)));
                 }
                 match self.dedup.admit(call.from, call.id, floor) {
+                    Admission::New if is_once(&body) => {
+                        self.start_request::<OnceCommand<S::Command>>(call, group, body);
+                    }
                     Admission::New => self.start_request::<ShardCommand<S::Command>>(call, group, body),
                     Admission::Cached(response) => self.send(call, response),
                     Admission::Ignored => {}
@@ -124,6 +129,10 @@ impl<S: Partition> Server<S> {
             <Sample as Procedure<S>>::ID => self.start::<Sample>(call, body),
             <TakeLeadership as Procedure<S>>::ID => self.start::<TakeLeadership>(call, body),
             <ChooseSplitKey as Procedure<S>>::ID => self.start::<ChooseSplitKey>(call, body),
+            <BeginExport as Procedure<S>>::ID => self.start::<BeginExport>(call, body),
+            <ReadExport as Procedure<S>>::ID => self.start::<ReadExport>(call, body),
+            <EndExport as Procedure<S>>::ID => self.start::<EndExport>(call, body),
+            <Inspect as Procedure<S>>::ID => self.start::<Inspect>(call, body),
             _ => {
                 let reason = format!("host {} does not know procedure {id}; upgrade it", self.context.id);
                 self.respond(call, Err(Error::refused(reason)));

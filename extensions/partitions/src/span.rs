@@ -37,6 +37,11 @@ impl Span {
         }
     }
 
+    /// Returns the smallest range that contains the span.
+    pub(crate) fn bounds(&self) -> KeyRange {
+        self.range().cloned().unwrap_or_else(KeyRange::all)
+    }
+
     pub(crate) fn contains_all(&self, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> bool {
         keys.into_iter().all(|key| self.contains(key.as_ref()))
     }

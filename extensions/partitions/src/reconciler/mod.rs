@@ -5,7 +5,7 @@
 
 mod bootstrap;
 mod members;
-mod split;
+pub(crate) mod split;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -24,7 +24,7 @@ use crate::map::Map;
 use crate::map::placement::Stage;
 use crate::partition::Partition;
 use crate::router::Router;
-use crate::shard::request::{Reply, ShardCommand, step_bytes};
+use crate::shard::request::{ShardCommand, step_bytes};
 use crate::shard::transfer::{Progress, Step};
 use crate::timer::unless;
 
@@ -254,13 +254,5 @@ async fn take_step<S: Partition>(
 ) -> Result<Progress, Error> {
     let shard_command =
         step_bytes(&step).and_then(ShardCommand::<S::Command>::decode).map_err(Error::unreadable)?;
-    progress_of(context.execute(group, shard_command).await?)
-}
-
-fn progress_of<T>(reply: Reply<T>) -> Result<Progress, Error> {
-    match reply {
-        Reply::Step(Progress::Refused(reason)) => Err(Error::Refused { reason }),
-        Reply::Step(progress) => Ok(progress),
-        Reply::Done(_) | Reply::Elsewhere => Err(Error::unavailable("the group was not reached")),
-    }
+    context.execute(group, shard_command).await?.into_progress()
 }

@@ -1,25 +1,31 @@
 //! The steps of a split after its new group is bootstrapped: seal, transfer, release, report.
 //!
-//! The *upper half* is the state of the keys from the split key on. To *seal* it, the old group stops serving those keys and sets their state
-//! aside. To *release* it, the old group drops that state once the new group has it. The upper half is in a group's log at all times.
+//! The *upper half* is the state of the keys from the split key on. To *seal* it, the old group stops serving those keys, and keeps their
+//! state. To *release* it, the old group drops that state once the new group has it. The upper half is in a group's log at all times.
 
 use bytes::Bytes;
-use consensus_api::{GroupId, Payload};
+use consensus_api::{Failure, GroupId, Index};
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt, stream};
+use node::{Node, ReadLevel};
 
+use crate::chunks::divide;
 use crate::error::Error;
+use crate::key::{Key, KeyRange};
+use crate::map::Split;
 use crate::map::change::Change;
 use crate::map::placement::Stage;
-use crate::map::{Map, Split};
 use crate::mutation::mutated;
 use crate::partition::Partition;
-use crate::reconciler::{progress_of, take_step};
+use crate::reconciler::take_step;
 use crate::router::Router;
-use crate::shard::request::{ShardCommand, step_bytes};
-use crate::shard::transfer::{Manifest, Progress, Step};
+use crate::shard::Shard;
+use crate::shard::contents::{Contents, Source};
+use crate::shard::transfer::{Manifest, Progress, Step, chunk_capacity};
 use crate::span::Span;
 
-/// Bytes reserved in a command for the metadata of a chunk: 2 keys and some integers.
-const CHUNK_OVERHEAD_BYTES: usize = 2 * Map::CUT_BYTES_MAX + 256;
+/// The read level of a transfer. The local replica has applied the seal, and sealed keys never change.
+const LOCAL: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 
 /// Runs the remaining steps of the split of `group`.
 pub(super) async fn run<S: Partition>(router: &Router<S>, group: GroupId) -> Result<(), Error> {
@@ -40,51 +46,171 @@ pub(super) async fn run<S: Partition>(router: &Router<S>, group: GroupId) -> Res
     }
     // Check the version before sealing, so that the upper half stays available while the new group cannot decode it.
     if version > 0 {
-        send_step(router, new_group, &Step::Require(version)).await?;
+        router.send_step(new_group, &Step::Require(version)).await?;
     }
     if take_step(context, group, Step::Seal { at, to: new_group }).await? == Progress::Sealed {
-        transfer_half(router, group, new_group, upper).await?;
+        Transfer { router, replica: &replica, source: Source::SealedFor(new_group), span: &upper, new_group }
+            .run()
+            .await?;
         take_step(context, group, Step::Release(new_group)).await?;
     }
     context.change(Change::Opened(new_group)).await
 }
 
-/// Sends the sealed half to the new group in chunks. Returns `Ok` only once the new group has opened.
-async fn transfer_half<S: Partition>(
+/// Opens the bootstrapped group `to` with the keys `span` of a local replica whose state no longer changes. Does nothing if `to` is open.
+#[allow(dead_code, reason = "the recovery is not written yet")]
+pub(crate) async fn copy_to<S: Partition>(
     router: &Router<S>,
-    group: GroupId,
-    new_group: GroupId,
-    upper: Span,
+    source: &Node<Shard<S>>,
+    span: &Span,
+    to: GroupId,
 ) -> Result<(), Error> {
-    let context = &*router.context;
-    let replica = context.replica(group).ok_or_else(|| Error::unavailable("the replica is gone"))?;
-    let sealed = replica.read(move |shard| shard.sealed_for(new_group)).await?;
-    let sealed = sealed.map_err(|failure| {
-        Error::refused(format!("the upper half of the split cannot be encoded: {failure}"))
-    })?;
-    let (version, bytes) =
-        sealed.ok_or_else(|| Error::unavailable("another host has released the upper half of the split"))?;
-    let manifest = Manifest::of(upper, version, &bytes);
-    let capacity = replica.command_bytes_max().saturating_sub(CHUNK_OVERHEAD_BYTES);
-    let chunk_bytes = context.config.piece_bytes_max.min(capacity).max(1);
-    // The first chunk is empty: its response gives the offset that an earlier attempt has reached.
-    let (mut offset, mut chunk) = (0, Bytes::new());
-    while context.leads(group) {
-        let step = Step::Take { manifest: manifest.clone(), offset, bytes: chunk };
-        let Progress::Wants(next) = send_step(router, new_group, &step).await? else { return Ok(()) };
-        if mutated("reconciler/released-too-early") {
-            return Ok(());
-        }
-        let start = usize::try_from(next).unwrap_or(usize::MAX).min(bytes.len());
-        (offset, chunk) = (next, bytes.slice(start..bytes.len().min(start + chunk_bytes)));
-    }
-    Err(Error::unavailable("another host leads the group now"))
+    Transfer { router, replica: source, source: Source::Survivor, span, new_group: to }.run().await
 }
 
-/// Proposes a step to `group` through a local or remote replica.
-async fn send_step<S: Partition>(router: &Router<S>, group: GroupId, step: &Step) -> Result<Progress, Error> {
-    let (context, bytes) = (&*router.context, step_bytes(step).map_err(Error::unreadable)?);
-    let shard_command = ShardCommand::<S::Command>::decode(bytes.clone()).map_err(Error::unreadable)?;
-    let (map, deadline) = (context.latest.get(), context.after(context.config.request_deadline));
-    progress_of(router.send_to_group(&map, group, shard_command, &bytes, deadline).await?)
+/// The transfer of the keys `span` from the local `replica` to `new_group`.
+struct Transfer<'a, S: Partition> {
+    router: &'a Router<S>,
+    replica: &'a Node<Shard<S>>,
+    source: Source,
+    span: &'a Span,
+    new_group: GroupId,
+}
+
+/// A step with a chunk, and the response of a group that has accepted the chunk.
+type Delivery = (Step, Progress);
+
+impl<S: Partition> Transfer<'_, S> {
+    /// Sends the responses, and then the keys. Returns `Ok` only once the new group has opened.
+    async fn run(&self) -> Result<(), Error> {
+        let (source, span, chunk_bytes) = (self.source, self.span.clone(), self.chunk_bytes());
+        let contents =
+            self.replica.read_at(LOCAL, move |shard| shard.contents(source, &span, chunk_bytes)).await?;
+        let Contents { version, responses, snapshot } = contents.map_err(|it| self.unreadable(&it))?;
+        if let Some(responses) = responses {
+            let chunks = divide(&responses, chunk_bytes);
+            let manifest = Manifest::of(self.span.clone(), 0, &chunks);
+            let deliveries = with_offsets(chunks).map(|(offset, bytes, end)| {
+                Ok((Step::TakeResponses { manifest: manifest.clone(), offset, bytes }, Progress::Wants(end)))
+            });
+            self.deliver(stream::iter(deliveries).boxed()).await?;
+        }
+        let has_opened = match snapshot {
+            Some(snapshot) => {
+                let chunks =
+                    self.replica.run_blocking(|| snapshot.run()).await?.map_err(|it| self.unreadable(&it))?;
+                self.send_snapshot(version, chunks).await?
+            }
+            None => self.send_pages(version).await?,
+        };
+        if has_opened || mutated("reconciler/released-too-early") {
+            return Ok(());
+        }
+        Err(Error::unavailable(format!("group {} has not opened", self.new_group)))
+    }
+
+    /// Sends a state in memory. Returns true if the new group has opened.
+    async fn send_snapshot(&self, version: u32, chunks: Vec<Bytes>) -> Result<bool, Error> {
+        let manifest = Manifest::of(self.span.clone(), version, &chunks);
+        let step = |offset, bytes| Step::Take { manifest: manifest.clone(), offset, bytes };
+        // The response to an empty chunk gives the offset that an earlier attempt has reached.
+        let Progress::Wants(reached) = self.router.send_step(self.new_group, &step(0, Bytes::new())).await?
+        else {
+            return Ok(true);
+        };
+        if mutated("reconciler/released-too-early") {
+            return Ok(false);
+        }
+        let deliveries =
+            with_offsets(chunks).filter(|(_, _, end)| *end > reached).map(|(offset, bytes, end)| {
+                // The earlier attempt may have had another chunk size.
+                let skipped = reached.saturating_sub(offset);
+                Ok((step(offset + skipped, bytes.slice(skipped as usize..)), Progress::Wants(end)))
+            });
+        self.deliver(stream::iter(deliveries).boxed()).await
+    }
+
+    /// Sends a state on disk. Returns true if the new group has opened.
+    async fn send_pages(&self, version: u32) -> Result<bool, Error> {
+        let KeyRange { start, end } = self.span.bounds();
+        // The response to a page without keys gives the key that an earlier attempt has reached.
+        let manifest = Manifest::of(self.span.clone(), version, &[]);
+        let next = Some(start.clone());
+        let probe = Step::TakePage { start, next, manifest, offset: 0, bytes: Bytes::new() };
+        let Progress::WantsPage(reached, _) = self.router.send_step(self.new_group, &probe).await? else {
+            return Ok(true);
+        };
+        let pages = stream::try_unfold(Some(reached), |start| {
+            let range = start.map(|start| KeyRange { start, end: end.clone() });
+            async move {
+                let Some(range) = range else { return Ok::<_, Error>(None) };
+                let (deliveries, next) = self.read_page(range, version).await?;
+                Ok(Some((stream::iter(deliveries.into_iter().map(Ok)), next)))
+            }
+        });
+        self.deliver(pages.try_flatten().boxed()).await
+    }
+
+    /// Returns the deliveries of the first page of `range`, and the first key of the next page. A page has several chunks only if the
+    /// state of a key does not fit into a command.
+    async fn read_page(&self, range: KeyRange, version: u32) -> Result<(Vec<Delivery>, Option<Key>), Error> {
+        let (source, chunk_bytes, start) = (self.source, self.chunk_bytes(), range.start.clone());
+        let read = move |shard: &Shard<S>| shard.page(source, range, chunk_bytes);
+        let page = self.replica.read_at(LOCAL, read).await?;
+        let page = page.map_err(|it| self.unreadable(&it))?;
+        let (command, version, next) =
+            page.map_or((Bytes::new(), version, None), |it| (it.command, it.version.max(version), it.next));
+        let key_bytes = start.0.len() + next.as_ref().map_or(0, |next| next.0.len());
+        let chunks =
+            divide(&command, chunk_capacity(self.replica.command_bytes_max()).saturating_sub(key_bytes));
+        let manifest = Manifest::of(self.span.clone(), version, &chunks);
+        let deliveries = with_offsets(chunks).map(|(offset, bytes, end)| {
+            let (manifest, accepted) = (manifest.clone(), Progress::WantsPage(start.clone(), end));
+            (Step::TakePage { start: start.clone(), next: next.clone(), manifest, offset, bytes }, accepted)
+        });
+        Ok((deliveries.collect(), next))
+    }
+
+    /// Sends the steps in order, with up to `inflight_pieces_max` steps in flight. Returns true if the new group has opened. Fails if a
+    /// chunk was lost or reordered; the next attempt continues at that chunk.
+    async fn deliver(&self, deliveries: BoxStream<'_, Result<Delivery, Error>>) -> Result<bool, Error> {
+        let context = &*self.router.context;
+        let send = |(step, accepted): Delivery| async move {
+            Ok((self.router.send_step(self.new_group, &step).await?, accepted))
+        };
+        let mut responses = deliveries.map_ok(send).try_buffered(context.config.inflight_pieces_max).boxed();
+        while let Some(response) = responses.try_next().await? {
+            match response {
+                (Progress::Done, _) => return Ok(true),
+                _ if matches!(self.source, Source::SealedFor(_)) && !context.leads(self.replica.group()) => {
+                    return Err(Error::unavailable("another host leads the group now"));
+                }
+                (Progress::Wants(offset), Progress::Wants(end)) if offset >= end => {}
+                (Progress::WantsPage(key, offset), Progress::WantsPage(start, end))
+                    if (&key, offset) >= (&start, end) => {}
+                _ => return Err(Error::unavailable(format!("group {} has missed a chunk", self.new_group))),
+            }
+        }
+        Ok(false)
+    }
+
+    fn unreadable(&self, failure: &Failure) -> Error {
+        Error::unavailable(format!(
+            "the keys {} cannot be read for group {}: {failure}",
+            self.span, self.new_group
+        ))
+    }
+
+    fn chunk_bytes(&self) -> usize {
+        self.router.context.config.piece_bytes_max.min(chunk_capacity(self.replica.command_bytes_max()))
+    }
+}
+
+/// Returns each chunk with the offsets of its start and its end. The iterator drops each chunk that it has returned.
+fn with_offsets(chunks: Vec<Bytes>) -> impl Iterator<Item = (u64, Bytes, u64)> + Send {
+    chunks.into_iter().scan(0, |end, chunk| {
+        let start = *end;
+        *end += chunk.len() as u64;
+        Some((start, chunk, *end))
+    })
 }

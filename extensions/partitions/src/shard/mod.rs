@@ -1,63 +1,115 @@
 //! [`Shard`]: the state machine of a partition's group. It wraps the user's state machine, and decides by its own log which keys to serve.
 //!
 //! A split moves the state of the keys from the split key on (the *half*) to a new group. The old group first *seals* the half: it stops
-//! serving those keys, and sets their state aside. A group *opens* when it starts to serve.
+//! serving those keys, and keeps their state unchanged. A group *opens* when it starts to serve.
 //!
 //! At most one group serves a key, whatever any map says. A group gets keys only when it opens, a new group opens only with a half that
 //! an old group has sealed, and the old group never serves sealed keys again.
+//!
+//! Release 0.1.1 has no exactly-once commands, imports or states on disk. A shard writes the snapshot format of that release until it has
+//! applied such a command, and a host proposes such a command only once all hosts are upgraded.
 
+mod apply;
+pub(crate) mod contents;
+pub(crate) mod database;
+pub(crate) mod factory;
+pub(crate) mod import;
+mod metadata;
+pub(crate) mod once;
 pub(crate) mod request;
+mod responses;
+pub(crate) mod size;
 mod snapshot;
 #[cfg(test)]
 mod tests;
 pub(crate) mod transfer;
+mod usage;
 
 use std::io::Read;
 use std::sync::Arc;
 
-use consensus_api::{ApplyContext, Failure, GroupId, LogTime, StateMachine};
+use consensus_api::database::Database;
+use consensus_api::{ApplyContext, Failure, LogTime, StateMachine};
 
 use crate::mutation::mutated;
 use crate::partition::Partition;
+use crate::shard::apply::{Applying, UserState};
+use crate::shard::database::DiskView;
+use crate::shard::factory::Empty;
+use crate::shard::metadata::Metadata;
 use crate::shard::request::{Content, Reply, ShardCommand, ShardQuery};
+use crate::shard::responses::Responses;
 use crate::shard::snapshot::ShardSnapshot;
-use crate::shard::transfer::{Incoming, Progress};
+use crate::shard::transfer::Progress;
+use crate::shard::usage::Usage;
 use crate::span::Span;
-
-/// A function that creates an empty state machine.
-pub(crate) type Factory<S> = Arc<dyn Fn() -> S + Send + Sync>;
 
 /// The user's state machine, with the keys that it serves and the state of a split in progress.
 pub(crate) struct Shard<S> {
-    /// The keys that the shard serves; `None` until it opens.
-    span: Option<Span>,
+    metadata: Metadata,
     state: S,
-    /// The sealed half and its new group, until that group has received it.
-    outgoing: Option<(GroupId, S)>,
-    /// The received part of the half with which the shard will open.
-    incoming: Option<Incoming>,
     /// The version of the user's state machine that the members have agreed on.
     version: u32,
-    factory: Factory<S>,
+    usage: Arc<Usage>,
+    storage: Storage<S>,
+}
+
+/// The parts of a [`Shard`] that depend on where its state is.
+enum Storage<S> {
+    Memory(Memory<S>),
+    /// The shard is a read-only view. The node applies commands through [`StateMachine::database`].
+    Disk(DiskView<S>),
+}
+
+struct Memory<S> {
+    /// The sealed half, until its new group has received it.
+    half: Option<S>,
+    responses: Responses,
+    empty: Empty<S>,
 }
 
 impl<S: Partition> Shard<S> {
-    pub(crate) fn new(factory: Factory<S>) -> Self {
-        Self { span: None, state: factory(), outgoing: None, incoming: None, version: 0, factory }
+    /// Returns an empty shard in memory.
+    pub(crate) fn new(empty: Empty<S>) -> Self {
+        let state = empty();
+        let storage = Storage::Memory(Memory { half: None, responses: Responses::default(), empty });
+        Self { metadata: Metadata::default(), state, version: 0, usage: Arc::default(), storage }
     }
 
+    /// Returns the keys of the shard, or `None` until it opens.
     pub(crate) const fn span(&self) -> Option<&Span> {
-        self.span.as_ref()
+        self.metadata.span.as_ref()
     }
 
     pub(crate) const fn version(&self) -> u32 {
         self.version
     }
 
+    #[allow(dead_code, reason = "the report is not written yet")]
+    pub(crate) const fn state(&self) -> &S {
+        &self.state
+    }
+
+    /// Returns the number of the user's commands that this replica has applied since its start.
+    #[allow(dead_code, reason = "the report is not written yet")]
+    pub(crate) fn commands(&self) -> u64 {
+        self.usage.totals().commands
+    }
+
     pub(crate) fn query(&self, shard_query: ShardQuery<S::Query>) -> Reply<S::Answer> {
-        let mut is_served = self.span().is_some_and(|span| shard_query.is_within::<S>(span));
+        let mut is_served = self.metadata.served().is_some_and(|span| shard_query.is_within::<S>(span));
         is_served |= mutated("shard/reads-any-key");
-        if is_served { Reply::Done(self.state.query(shard_query.query)) } else { Reply::Elsewhere }
+        let answer = is_served.then(|| self.state.query(shard_query.query));
+        answer.filter(|_| self.is_current()).map_or(Reply::Elsewhere, Reply::Done)
+    }
+
+    /// Returns false if the state may no longer match the metadata. A read of a state on disk runs beside the commands, and a split may
+    /// delete its keys meanwhile. So call this method after the read.
+    fn is_current(&self) -> bool {
+        match &self.storage {
+            Storage::Memory(_) => true,
+            Storage::Disk(view) => view.is_current(),
+        }
     }
 }
 
@@ -76,20 +128,14 @@ impl<S: Partition> StateMachine for Shard<S> {
         at: ApplyContext,
         shard_command: Self::Command,
     ) -> Result<Self::Response, Failure> {
-        let command = match shard_command.content {
-            Content::Command(command) => command,
-            Content::Step(step) => return self.step(step).map(Reply::Step),
-        };
-        let mut is_served = self.span().is_some_and(|span| span.contains_all(S::keys(&command)));
-        is_served |= mutated("shard/writes-any-key");
-        if is_served { self.state.try_apply(at, command).map(Reply::Done) } else { Ok(Reply::Elsewhere) }
+        let Self { metadata, state, version, usage, storage } = self;
+        let Storage::Memory(Memory { half, responses, empty }) = storage else { return Err(read_only()) };
+        let user = UserState::Memory { state, half, empty, version: *version };
+        Applying { at, metadata, responses, usage, user }.apply(shard_command)
     }
 
-    /// Returns the user's timer if the shard serves the keys of its command. A rejected command would leave the timer set, and it would fire
-    /// without end.
     fn next_timer(&self) -> Option<(LogTime, Self::Command)> {
-        let (due, command) = self.state.next_timer()?;
-        self.span()?.contains_all(S::keys(&command)).then(|| (due, ShardCommand::of_timer(command)))
+        self.metadata.served_timer::<S>(self.state.next_timer()?)
     }
 
     fn snapshot(&self) -> Self::Snapshot {
@@ -112,9 +158,9 @@ impl<S: Partition> StateMachine for Shard<S> {
         snapshot::proofread::<S>(version, from)
     }
 
-    /// Returns true during a split, because the half is written and restored in a single call, whatever its size.
+    /// Returns true during a split or an import, because the state is restored in a single call, whatever its size.
     fn may_block(&self) -> bool {
-        self.outgoing.is_some() || self.incoming.is_some() || self.state.may_block()
+        self.metadata.is_transferring() || self.state.may_block()
     }
 
     fn machine_version(&self) -> u32 {
@@ -123,7 +169,7 @@ impl<S: Partition> StateMachine for Shard<S> {
 
     fn version_needed(shard_command: &Self::Command) -> u32 {
         match &shard_command.content {
-            Content::Command(command) => S::version_needed(command),
+            Content::Command(command) | Content::Once(_, command) => S::version_needed(command),
             Content::Step(step) => step.version_needed(),
         }
     }
@@ -131,7 +177,7 @@ impl<S: Partition> StateMachine for Shard<S> {
     fn version_agreed(&mut self, version: u32) {
         self.version = version;
         self.state.version_agreed(version);
-        if let Some((_, half)) = &mut self.outgoing {
+        if let Storage::Memory(Memory { half: Some(half), .. }) = &mut self.storage {
             half.version_agreed(version);
         }
     }
@@ -139,4 +185,15 @@ impl<S: Partition> StateMachine for Shard<S> {
     fn digest(&self) -> Option<u64> {
         self.state.digest()
     }
+
+    fn database(&self) -> Option<Arc<dyn Database<Self>>> {
+        match &self.storage {
+            Storage::Memory(_) => None,
+            Storage::Disk(view) => Some(view.database()),
+        }
+    }
+}
+
+fn read_only() -> Failure {
+    Failure("a partition on disk changes only in the transactions of its database".to_owned())
 }

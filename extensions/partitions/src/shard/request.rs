@@ -8,13 +8,16 @@ use crate::error::Error;
 use crate::map::{Map, MapEntry};
 use crate::partition::Partition;
 use crate::shard::Shard;
+use crate::shard::once::{Once, RequestId};
 use crate::shard::transfer::{Progress, Step};
 use crate::span::Span;
 
-// The first byte of an encoded command or response: a user's payload, an internal step, or `Reply::Elsewhere`.
+// The first byte of an encoded command or response. Only responses have `ELSEWHERE` and `APART`.
 const USER: u8 = 0;
 const STEP: u8 = 1;
 const ELSEWHERE: u8 = 2;
+const ONCE: u8 = 3;
+const APART: u8 = 4;
 
 /// A command or a query, as the router and the replicas see it.
 pub(crate) trait Request<S: Partition>: Payload {
@@ -47,15 +50,44 @@ impl<C: Payload> ShardCommand<C> {
     pub(super) fn of_timer(command: C) -> Self {
         Self { bytes: command_bytes(&command), content: Content::Command(command) }
     }
+
+    /// Returns the size of the encoding in bytes.
+    pub(super) fn len(&self) -> usize {
+        self.bytes.as_ref().map_or(0, Bytes::len)
+    }
+
+    /// Returns true if the command may end the service of some keys, or may delete keys.
+    pub(super) const fn withdraws_keys(&self) -> bool {
+        matches!(self.content, Content::Step(Step::Seal { .. } | Step::Release(_) | Step::Import { .. }))
+    }
+
+    /// Returns the user's command, or `None` for an internal step.
+    pub(crate) const fn user_command(&self) -> Option<&C> {
+        match &self.content {
+            Content::Command(command) | Content::Once(_, command) => Some(command),
+            Content::Step(_) => None,
+        }
+    }
 }
 
 pub(super) enum Content<C> {
     Command(C),
+    Once(RequestId, C),
     Step(Step),
 }
 
 pub(crate) fn command_bytes(command: &impl Payload) -> Result<Bytes, PayloadError> {
     encode_with_header(&[USER], command)
+}
+
+/// Encodes an exactly-once command. `command` is the encoding of the user's command.
+pub(crate) fn once_bytes(id: RequestId, command: &[u8]) -> Result<Bytes, PayloadError> {
+    Ok([&encode_with_header(&[ONCE], &id)?, command].concat().into())
+}
+
+/// Returns true if `bytes` encodes an exactly-once command.
+pub(crate) fn is_once(bytes: &[u8]) -> bool {
+    bytes.first() == Some(&ONCE)
 }
 
 pub(crate) fn step_bytes(step: &Step) -> Result<Bytes, PayloadError> {
@@ -96,6 +128,11 @@ impl<C: Payload> Payload for ShardCommand<C> {
         let content = match bytes.first() {
             Some(&USER) => Content::Command(C::decode(bytes.slice(1..))?),
             Some(&STEP) => Content::Step(Step::decode(bytes.slice(1..))?),
+            Some(&ONCE) => {
+                let (id, rest) = postcard::take_from_bytes(&bytes[1..])
+                    .map_err(|error| PayloadError(error.to_string()))?;
+                Content::Once(id, C::decode(bytes.slice(bytes.len() - rest.len()..))?)
+            }
             _ => return Err(unknown_kind()),
         };
         Ok(Self { bytes: Ok(bytes), content })
@@ -117,8 +154,7 @@ impl<S: Partition> Request<S> for ShardCommand<S::Command> {
     const IS_COMMAND: bool = true;
 
     fn partition<'a>(&self, map: &'a Map) -> Option<&'a MapEntry> {
-        let Content::Command(command) = &self.content else { return None };
-        map.partition_of(S::keys(command).into_iter().next()?.as_ref())
+        map.partition_of(S::keys(self.user_command()?).into_iter().next()?.as_ref())
     }
 
     fn is_within(&self, span: &Span) -> bool {
@@ -131,6 +167,46 @@ impl<S: Partition> Request<S> for ShardCommand<S::Command> {
 
     async fn execute(self, replica: &Node<Shard<S>>) -> Result<Reply<S::Response>, Error> {
         Ok(replica.propose(self).await?)
+    }
+}
+
+/// An exactly-once command. It is routed by its first key alone: that key's partition has the record of an earlier attempt, even if a split
+/// has separated the command's keys.
+pub(crate) struct OnceCommand<C>(ShardCommand<C>);
+
+impl<C: Payload> Payload for OnceCommand<C> {
+    fn encode(&self, out: &mut BytesMut) -> Result<(), PayloadError> {
+        self.0.encode(out)
+    }
+
+    fn decode(bytes: Bytes) -> Result<Self, PayloadError> {
+        if is_once(&bytes) { ShardCommand::decode(bytes).map(Self) } else { Err(unknown_kind()) }
+    }
+}
+
+impl<S: Partition> Request<S> for OnceCommand<S::Command> {
+    type Output = Once<S::Response>;
+
+    const IS_COMMAND: bool = true;
+
+    fn partition<'a>(&self, map: &'a Map) -> Option<&'a MapEntry> {
+        Request::<S>::partition(&self.0, map)
+    }
+
+    fn is_within(&self, span: &Span) -> bool {
+        self.0.user_command().is_some_and(|command| span.contains_all(S::keys(command).into_iter().take(1)))
+    }
+
+    fn needs_leader(&self) -> bool {
+        true
+    }
+
+    async fn execute(self, replica: &Node<Shard<S>>) -> Result<Reply<Self::Output>, Error> {
+        match replica.propose(self.0).await? {
+            Reply::Once(outcome) => Ok(Reply::Done(outcome)),
+            Reply::Apart => Err(Error::Apart),
+            _ => Ok(Reply::Elsewhere),
+        }
     }
 }
 
@@ -194,6 +270,20 @@ pub(crate) enum Reply<T> {
     Step(Progress),
     /// The group does not serve all keys of the request. The request had no effect.
     Elsewhere,
+    Once(Once<T>),
+    /// A split has separated the keys of an exactly-once command, and no attempt was applied before.
+    Apart,
+}
+
+impl<T> Reply<T> {
+    /// Returns the response to a step.
+    pub(crate) fn into_progress(self) -> Result<Progress, Error> {
+        match self {
+            Self::Step(Progress::Refused(reason)) => Err(Error::Refused { reason }),
+            Self::Step(progress) => Ok(progress),
+            _ => Err(Error::unavailable("the group was not reached")),
+        }
+    }
 }
 
 impl<T: Payload> Payload for Reply<T> {
@@ -211,6 +301,14 @@ impl<T: Payload> Payload for Reply<T> {
                 out.put_u8(ELSEWHERE);
                 Ok(())
             }
+            Self::Once(outcome) => {
+                out.put_u8(ONCE);
+                outcome.encode(out)
+            }
+            Self::Apart => {
+                out.put_u8(APART);
+                Ok(())
+            }
         }
     }
 
@@ -219,6 +317,8 @@ impl<T: Payload> Payload for Reply<T> {
             Ok(USER) => T::decode(bytes).map(Self::Done),
             Ok(STEP) => Progress::decode(bytes).map(Self::Step),
             Ok(ELSEWHERE) if bytes.is_empty() => Ok(Self::Elsewhere),
+            Ok(ONCE) => Once::decode(bytes).map(Self::Once),
+            Ok(APART) if bytes.is_empty() => Ok(Self::Apart),
             _ => Err(unknown_kind()),
         }
     }

@@ -1,72 +1,88 @@
-//! The snapshot of a [`Shard`]. The *sealed half* is the state that a split has set aside, until its new group has received it.
+//! The snapshot of a [`Shard`] in memory. The *sealed half* is the state that a split has set aside, until its new group has received it.
 //!
 //! ```text
-//!  0                                                        a group that has received nothing
-//!  1  length u64, header  [length u64, the sealed half]     any other group; the half is present if the header names its group
+//!  0                                       a group that has received nothing
+//!  1  part: span, outgoing, incoming       a group that has applied only the commands of release 0.1.1
+//!  2  part: metadata;  part: responses     any other group
+//!  then a part with the sealed half, if the metadata names its group
 //!  then, up to the end, the snapshot of the user's state
 //! ```
+//!
+//! A part is a `u64` length and that number of bytes.
 
 use std::io::{self, Read, Write};
 
-use consensus_api::{Failure, GroupId, SerdeSnapshot, Snapshot};
-use serde::{Deserialize, Serialize};
+use consensus_api::{Failure, SerdeSnapshot, Snapshot};
 
+use crate::chunks::chunks_of;
 use crate::mutation::mutated;
 use crate::partition::Partition;
-use crate::shard::Shard;
-use crate::shard::transfer::Incoming;
-use crate::span::Span;
+use crate::shard::metadata::Metadata;
+use crate::shard::responses::Responses;
+use crate::shard::{Shard, Storage, read_only};
 
 /// Format byte of an empty shard. A node treats an all-zero snapshot as no state, so a new group need not write it.
 const BLANK: u8 = 0;
-const FORMAT: u8 = 1;
-
-#[derive(Default, Serialize, Deserialize)]
-struct Header {
-    span: Option<Span>,
-    outgoing: Option<GroupId>,
-    incoming: Option<Incoming>,
-}
+const RELEASED: u8 = 1;
+const WITH_RESPONSES: u8 = 2;
+/// Size in bytes of the chunks in which a part is buffered.
+const BUFFER_BYTES: usize = 256 << 10;
 
 pub(crate) struct ShardSnapshot<T> {
-    header: Header,
+    metadata: Metadata,
+    responses: Responses,
     half: Option<T>,
     state: T,
 }
 
 impl<T> ShardSnapshot<T> {
     pub(super) fn of<S: Partition<Snapshot = T>>(shard: &Shard<S>, version: u32) -> Self {
-        let mut outgoing = shard.outgoing.as_ref();
+        let mut metadata = shard.metadata.clone();
+        let (mut half, mut responses) = match &shard.storage {
+            Storage::Memory(memory) => (memory.half.as_ref(), memory.responses.clone()),
+            Storage::Disk(_) => (None, Responses::default()),
+        };
         if mutated("shard/snapshot-without-the-half") {
-            outgoing = None;
+            (half, metadata.outgoing) = (None, None);
         }
-        let (span, incoming) = (shard.span.clone(), shard.incoming.clone());
-        Self {
-            header: Header { span, outgoing: outgoing.map(|(to, _)| *to), incoming },
-            half: outgoing.map(|(_, half)| half.snapshot_at(version)),
-            state: shard.state.snapshot_at(version),
+        if mutated("shard/snapshot-without-responses") {
+            responses = Responses::default();
         }
+        let half = half.map(|half| half.snapshot_at(version));
+        Self { metadata, responses, half, state: shard.state.snapshot_at(version) }
     }
 }
 
 impl<T: Snapshot> Snapshot for ShardSnapshot<T> {
     fn write_to(self, out: &mut dyn Write) -> io::Result<()> {
-        if self.header.span.is_none() && self.header.incoming.is_none() {
-            out.write_all(&[BLANK])?;
-        } else {
-            out.write_all(&[FORMAT])?;
-            write_part(SerdeSnapshot(self.header), out)?;
-            self.half.map_or(Ok(()), |half| write_part(half, out))?;
+        match (self.metadata, self.responses.times().is_unused()) {
+            (metadata, true) if metadata == Metadata::default() => out.write_all(&[BLANK])?,
+            (
+                Metadata { span, outgoing, incoming, incoming_responses: None, next_key: None, import: None },
+                true,
+            ) => {
+                out.write_all(&[RELEASED])?;
+                write_part(SerdeSnapshot((span, outgoing, incoming)), out)?;
+            }
+            (metadata, _) => {
+                out.write_all(&[WITH_RESPONSES])?;
+                write_part(SerdeSnapshot(metadata), out)?;
+                write_chunks(&[self.responses.encode()], out)?;
+            }
         }
+        self.half.map_or(Ok(()), |half| write_part(half, out))?;
         self.state.write_to(out)
     }
 }
 
 fn write_part(part: impl Snapshot, out: &mut dyn Write) -> io::Result<()> {
-    let mut bytes = Vec::new();
-    part.write_to(&mut bytes)?;
-    out.write_all(&(bytes.len() as u64).to_le_bytes())?;
-    out.write_all(&bytes)
+    write_chunks(&chunks_of(part, BUFFER_BYTES)?, out)
+}
+
+fn write_chunks(chunks: &[impl AsRef<[u8]>], out: &mut dyn Write) -> io::Result<()> {
+    let len: u64 = chunks.iter().map(|chunk| chunk.as_ref().len() as u64).sum();
+    out.write_all(&len.to_le_bytes())?;
+    chunks.iter().try_for_each(|chunk| out.write_all(chunk.as_ref()))
 }
 
 fn read_part<T>(
@@ -81,12 +97,21 @@ fn read_part<T>(
     if part.limit() == 0 { Ok(value) } else { Err(Failure("the snapshot is cut short".to_owned())) }
 }
 
-fn read_header(from: &mut dyn Read) -> Result<Header, Failure> {
+fn read_header(from: &mut dyn Read) -> Result<(Metadata, Responses), Failure> {
     let mut format = [0];
     from.read_exact(&mut format)?;
     match format {
-        [BLANK] => Ok(Header::default()),
-        [FORMAT] => read_part(from, SerdeSnapshot::read_from),
+        [BLANK] => Ok(Default::default()),
+        [RELEASED] => {
+            let (span, outgoing, incoming) = read_part(from, SerdeSnapshot::read_from)?;
+            Ok((Metadata { span, outgoing, incoming, ..Metadata::default() }, Responses::default()))
+        }
+        [WITH_RESPONSES] => {
+            let metadata = read_part(from, SerdeSnapshot::read_from)?;
+            let mut responses = Vec::new();
+            read_part(from, |part| Ok(part.read_to_end(&mut responses)?))?;
+            Ok((metadata, Responses::decode(&responses)?))
+        }
         [other] => {
             Err(Failure(format!("the snapshot of a partition has format {other}; use a newer program")))
         }
@@ -98,18 +123,19 @@ pub(super) fn restore<S: Partition>(
     version: u32,
     from: &mut dyn Read,
 ) -> Result<(), Failure> {
-    let Header { span, outgoing, incoming } = read_header(from)?;
-    (shard.span, shard.incoming, shard.outgoing) = (span, incoming, None);
-    if let Some(to) = outgoing {
-        let mut half = (shard.factory)();
+    let Storage::Memory(memory) = &mut shard.storage else { return Err(read_only()) };
+    shard.usage.count_replacement();
+    (shard.metadata, memory.responses) = read_header(from)?;
+    memory.half = None;
+    if shard.metadata.outgoing.is_some() {
+        let half = memory.half.insert((memory.empty)());
         read_part(from, |part| half.restore_at(version, part))?;
-        shard.outgoing = Some((to, half));
     }
     shard.state.restore_at(version, from)
 }
 
 pub(super) fn proofread<S: Partition>(version: u32, from: &mut dyn Read) -> Result<(), Failure> {
-    if read_header(from)?.outgoing.is_some() {
+    if read_header(from)?.0.outgoing.is_some() {
         read_part(from, |part| S::proofread(version, part))?;
     }
     S::proofread(version, from)

@@ -2,9 +2,12 @@
 //!
 //! The old shard *seals* the *half* (it stops serving the keys from `m` on), sends it in chunks, and *releases* (drops) it.
 
-use bytes::Bytes;
-use consensus_api::{Index, LogTime, Payload, Prng, Snapshot};
+use std::slice::from_ref;
 
+use bytes::Bytes;
+use consensus_api::{GroupId, Index, LogTime, Payload, Prng, Snapshot};
+
+use super::contents::Source;
 use super::request::{command_bytes, query_bytes, step_bytes};
 use super::transfer::{Manifest, Step};
 use super::*;
@@ -36,6 +39,12 @@ fn append(shard: &mut Shard<Table>, keys: &[&str], value: u64) -> Reply<usize> {
 
 fn run_query(shard: &Shard<Table>, lookup: &Lookup, span: Option<&Span>) -> Reply<Rows> {
     shard.query(ShardQuery::decode(query_bytes(lookup, span, false).unwrap()).unwrap())
+}
+
+/// Returns the version and the snapshot of the sealed half.
+fn half_of(shard: &Shard<Table>) -> Option<(u32, Bytes)> {
+    let contents = shard.contents(Source::SealedFor(NEW_GROUP), &upper(), 4).ok()?;
+    Some((contents.version, contents.snapshot.unwrap().run().unwrap().concat().into()))
 }
 
 fn snapshot(shard: &Shard<Table>) -> Vec<u8> {
@@ -77,13 +86,13 @@ fn seal_rejects_keys_and_keeps_half_until_release() {
     step(&mut shard, &Step::Release(GroupId(3)));
     assert_eq!(step(&mut shard, &seal), Progress::Sealed);
     step(&mut shard, &Step::Release(NEW_GROUP));
-    assert_eq!((step(&mut shard, &seal), shard.sealed_for(NEW_GROUP)), (Progress::Done, Ok(None)));
+    assert_eq!((step(&mut shard, &seal), half_of(&shard)), (Progress::Done, None));
     assert_eq!(step(&mut shard, &next), Progress::Sealed);
     assert_eq!(step(&mut shard, &seal), Progress::Done, "a late seal takes nothing from the next split");
 }
 
 fn chunks(bytes: &Bytes, len: usize) -> Vec<Step> {
-    let manifest = Manifest::of(upper(), 0, bytes);
+    let manifest = Manifest::of(upper(), 0, from_ref(bytes));
     let chunk = |(number, chunk): (usize, &[u8])| Step::Take {
         manifest: manifest.clone(),
         offset: (number * len) as u64,
@@ -94,7 +103,7 @@ fn chunks(bytes: &Bytes, len: usize) -> Vec<Step> {
 
 #[test]
 fn take_chunks_in_any_order_opens_new_group() {
-    let (_, bytes) = sealed().sealed_for(NEW_GROUP).unwrap().unwrap();
+    let (_, bytes) = half_of(&sealed()).unwrap();
     // The same state in another order, as a hash map might encode it.
     let reordered = Bytes::from([&bytes[..1], &bytes[5..], &bytes[1..5]].concat());
     let all = [chunks(&bytes, 2), chunks(&bytes, 5), chunks(&reordered, 3)].concat();
@@ -113,10 +122,11 @@ fn take_chunks_in_any_order_opens_new_group() {
 
 #[test]
 fn take_damaged_half_is_rejected_and_failed_restore_stops_replica() {
-    let (_, bytes) = sealed().sealed_for(NEW_GROUP).unwrap().unwrap();
+    let (_, bytes) = half_of(&sealed()).unwrap();
     let mut damaged = bytes.to_vec();
     damaged[4] ^= 2;
-    let damaged = Step::Take { manifest: Manifest::of(upper(), 0, &bytes), offset: 0, bytes: damaged.into() };
+    let damaged =
+        Step::Take { manifest: Manifest::of(upper(), 0, from_ref(&bytes)), offset: 0, bytes: damaged.into() };
     let mut new_group = empty();
     assert!(matches!(step(&mut new_group, &damaged), Progress::Refused(_)));
     assert_eq!(new_group.span(), None);
@@ -138,7 +148,7 @@ fn encoding_matches_released_bytes() {
 
 #[test]
 fn decode_damaged_bytes_never_panics() {
-    let (_, half) = sealed().sealed_for(NEW_GROUP).unwrap().unwrap();
+    let (_, half) = half_of(&sealed()).unwrap();
     let samples = [
         snapshot(&sealed()),
         step_bytes(&chunks(&half, 9)[0]).unwrap().to_vec(),
@@ -172,8 +182,8 @@ fn decode_damaged_bytes_never_panics() {
 fn may_block_while_holding_half_is_true() {
     let (mut old, mut new_group) = (sealed(), empty());
     assert_eq!((old.may_block(), new_group.may_block()), (true, false));
-    let (version, bytes) = old.sealed_for(NEW_GROUP).unwrap().unwrap();
-    let manifest = Manifest::of(upper(), version, &bytes);
+    let (version, bytes) = half_of(&old).unwrap();
+    let manifest = Manifest::of(upper(), version, from_ref(&bytes));
     step(&mut new_group, &Step::Take { manifest: manifest.clone(), offset: 0, bytes: Bytes::new() });
     assert!(new_group.may_block());
     assert_eq!(step(&mut new_group, &Step::Take { manifest, offset: 0, bytes }), Progress::Done);

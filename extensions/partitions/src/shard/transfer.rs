@@ -3,15 +3,26 @@
 //!
 //! A *sealed half* is the state of the keys from a split key on, which the old group has stopped serving and keeps for the new group.
 
-use bytes::{Buf, Bytes};
-use consensus_api::{Failure, GroupId, Snapshot};
+use bytes::Bytes;
+use consensus_api::{Failure, GroupId, Index};
 use serde::{Deserialize, Serialize};
 
 use crate::key::Key;
+use crate::map::Map;
 use crate::mutation::mutated;
 use crate::partition::Partition;
-use crate::shard::Shard;
+use crate::shard::apply::Applying;
+use crate::shard::import::{ImportStage, ImportStep};
+use crate::shard::responses::Responses;
 use crate::span::Span;
+
+/// Bytes reserved in a command for the metadata of a chunk: 2 keys and some integers.
+const CHUNK_OVERHEAD_BYTES: usize = 2 * Map::CUT_BYTES_MAX + 256;
+
+/// Returns the maximum size in bytes of a chunk in a command of `command_bytes_max` bytes.
+pub(crate) fn chunk_capacity(command_bytes_max: usize) -> usize {
+    command_bytes_max.saturating_sub(CHUNK_OVERHEAD_BYTES).max(1)
+}
 
 /// An internal command of a shard. Add new variants at the end: logs store the variant indexes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -22,7 +33,7 @@ pub(crate) enum Step {
     Open(Span),
     /// Stops serving the keys at or above `at`, and keeps their state for the group `to`.
     Seal { at: Key, to: GroupId },
-    /// Delivers a chunk of a sealed half to its new group. The group starts to serve with the last chunk.
+    /// Delivers a chunk of a sealed half in memory to its new group. The group starts to serve with the last chunk.
     Take {
         #[serde(rename = "parcel")]
         manifest: Manifest,
@@ -33,22 +44,31 @@ pub(crate) enum Step {
     Release(GroupId),
     /// A no-op that is rejected until the members have agreed on this version of the user's state machine.
     Require(u32),
+    /// Delivers a chunk of the old group's responses to the new group. The sender completes this transfer before it sends any keys.
+    TakeResponses { manifest: Manifest, offset: u64, bytes: Bytes },
+    /// Delivers a chunk of the page with the keys from `start` up to `next` to a new group on disk. A page without keys has no bytes. The
+    /// group starts to serve with the page that has no `next`.
+    TakePage { start: Key, next: Option<Key>, manifest: Manifest, offset: u64, bytes: Bytes },
+    /// A step of the import `id` into the partition with the keys `span`.
+    Import { id: u64, span: Span, step: ImportStep },
 }
 
 impl Step {
     pub(super) const fn version_needed(&self) -> u32 {
         match self {
-            Self::Take { manifest, .. } => manifest.version,
+            Self::Take { manifest, .. } | Self::TakePage { manifest, .. } => manifest.version,
             Self::Require(version) => *version,
+            Self::Import { step, .. } => step.version_needed(),
             _ => 0,
         }
     }
 }
 
-/// The identity of one encoding of a sealed half. Replicas may encode the same state differently, and their chunks must not be mixed.
+/// The identity of a byte string that is sent in chunks. Replicas may encode the same state differently, and their chunks must not be mixed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename = "Parcel")]
 pub(crate) struct Manifest {
+    /// The keys of the new group.
     span: Span,
     /// The version of the user's state machine that determines the format of the bytes.
     version: u32,
@@ -57,25 +77,32 @@ pub(crate) struct Manifest {
 }
 
 impl Manifest {
-    pub(crate) fn of(span: Span, version: u32, bytes: &[u8]) -> Self {
-        Self { span, version, len: bytes.len() as u64, checksum: crc32c::crc32c(bytes) }
+    pub(crate) fn of(span: Span, version: u32, chunks: &[Bytes]) -> Self {
+        let len = chunks.iter().map(|chunk| chunk.len() as u64).sum();
+        let checksum = chunks.iter().fold(0, |checksum, chunk| crc32c::crc32c_append(checksum, chunk));
+        Self { span, version, len, checksum }
     }
 }
 
-/// The response to a [`Step`].
+/// The response to a [`Step`]. Add new variants at the end: hosts exchange the variant indexes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Progress {
-    /// The step is complete. In response to `Seal`: the half was also released.
+    /// The step is complete. In response to `Seal`: the half was also released. In response to a chunk: the group has opened.
     Done,
     /// The half is sealed, and awaits its transfer.
     Sealed,
     /// The next chunk must start at this offset.
     Wants(u64),
     Refused(String),
+    /// The next chunk must start at this offset of the page that begins with this key.
+    WantsPage(Key, u64),
+    /// The shard has applied no command since the entry with this index.
+    Watching(Index),
+    Import(ImportStage),
 }
 
-/// The chunks of a sealed half that the new group has received so far.
-#[derive(Clone, Serialize, Deserialize)]
+/// The chunks of a byte string that a new group has received so far.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Incoming {
     #[serde(rename = "parcel")]
     manifest: Manifest,
@@ -84,80 +111,150 @@ pub(super) struct Incoming {
     len: u64,
 }
 
-impl<S: Partition> Shard<S> {
-    pub(super) fn step(&mut self, step: Step) -> Result<Progress, Failure> {
-        match step {
-            Step::Mark | Step::Require(_) => {}
-            Step::Open(span) => _ = self.span.get_or_insert(span),
-            Step::Seal { at, to } => return Ok(self.seal(&at, to)),
-            Step::Take { manifest, offset, bytes } => return self.receive_chunk(manifest, offset, bytes),
-            Step::Release(group) => _ = self.outgoing.take_if(|(to, _)| *to == group),
-        }
-        Ok(Progress::Done)
-    }
+/// The result of adding a chunk to an [`Incoming`].
+enum Received {
+    /// The next chunk must start at this offset.
+    Part(u64),
+    Whole(Incoming),
+    Damaged,
+}
 
-    fn seal(&mut self, at: &Key, to: GroupId) -> Progress {
-        let Some(span) = &self.span else { return Progress::Refused("the group has not opened".to_owned()) };
-        match (span.cut(at), &self.outgoing) {
-            (_, Some((group, _))) if *group == to => Progress::Sealed,
-            // A range only shrinks, so this split is already complete.
-            (None, _) => Progress::Done,
-            (Some(_), Some((group, _))) => {
-                Progress::Refused(format!("an earlier split still waits for group {group}"))
-            }
-            (Some((lower, _)), None) => {
-                self.outgoing = Some((to, self.state.split_off(at.as_ref())));
-                if mutated("shard/sealed-keys-served") {
-                    return Progress::Sealed;
-                }
-                self.span = Some(lower);
-                Progress::Sealed
-            }
-        }
-    }
-
-    /// Returns the format version and the snapshot of the half that is sealed for `group`.
-    pub(crate) fn sealed_for(&self, group: GroupId) -> Result<Option<(u32, Bytes)>, Failure> {
-        let Some((_, half)) = self.outgoing.as_ref().filter(|(to, _)| *to == group) else { return Ok(None) };
-        let mut bytes = Vec::new();
-        half.snapshot_at(self.version).write_to(&mut bytes)?;
-        Ok(Some((self.version, bytes.into())))
-    }
-
-    fn receive_chunk(&mut self, manifest: Manifest, offset: u64, bytes: Bytes) -> Result<Progress, Failure> {
-        if self.span.is_some() {
-            return Ok(Progress::Done);
-        }
-        let incoming = match &mut self.incoming {
+impl Incoming {
+    /// Adds a chunk to `slot`, if it is the next chunk. The first chunk of another byte string replaces the content of `slot`.
+    fn receive(slot: &mut Option<Self>, manifest: Manifest, offset: u64, bytes: Bytes) -> Received {
+        let incoming = match slot {
             Some(incoming) if incoming.manifest == manifest => incoming,
-            _ if offset > 0 => return Ok(Progress::Wants(0)),
-            other => other.insert(Incoming { manifest, chunks: Vec::new(), len: 0 }),
+            _ if offset > 0 => return Received::Part(0),
+            _ => slot.insert(Self { manifest, chunks: Vec::new(), len: 0 }),
         };
         if offset == incoming.len {
             incoming.len += bytes.len() as u64;
             incoming.chunks.push(bytes);
         }
-        let received_bytes = incoming.len;
-        let complete = self.incoming.take_if(|incoming| received_bytes >= incoming.manifest.len);
-        complete.map_or(Ok(Progress::Wants(received_bytes)), |complete| self.open_with(complete))
+        let len = incoming.len;
+        match slot.take_if(|incoming| len >= incoming.manifest.len) {
+            None => Received::Part(len),
+            Some(whole) if whole.is_intact() => Received::Whole(whole),
+            Some(_) => Received::Damaged,
+        }
     }
 
-    /// Restores the state from a complete half. A failed restore stops this replica: it may succeed on another replica, so an error
-    /// response would let the replicas diverge.
-    fn open_with(&mut self, Incoming { manifest, chunks, .. }: Incoming) -> Result<Progress, Failure> {
-        let bytes = chunks.concat();
-        drop(chunks);
-        if Manifest::of(manifest.span.clone(), manifest.version, &bytes) != manifest {
-            return Ok(Progress::Refused(
-                "the chunks of the split's upper half do not match its checksum".to_owned(),
-            ));
+    fn is_intact(&self) -> bool {
+        Manifest::of(self.manifest.span.clone(), self.manifest.version, &self.chunks) == self.manifest
+    }
+}
+
+impl<S: Partition> Applying<'_, S> {
+    pub(super) fn step(&mut self, step: Step) -> Result<Progress, Failure> {
+        let is_open = self.metadata.span.is_some();
+        match step {
+            Step::Mark | Step::Require(_) => {}
+            Step::Open(span) => _ = self.metadata.span.get_or_insert(span),
+            Step::Seal { at, to } => return Ok(self.seal(&at, to)),
+            Step::Release(group) => self.release(group)?,
+            Step::Take { .. } | Step::TakeResponses { .. } | Step::TakePage { .. } if is_open => {}
+            Step::Take { manifest, offset, bytes } => return self.take_half(manifest, offset, bytes),
+            Step::TakeResponses { manifest, offset, bytes } => {
+                return self.take_responses(manifest, offset, bytes);
+            }
+            Step::TakePage { start, next, manifest, offset, bytes } => {
+                return self.take_page((start, next), manifest, offset, bytes);
+            }
+            Step::Import { id, span, step } => return self.import(id, &span, step),
         }
-        let mut state = (self.factory)();
-        let restore_error =
-            |failure| Failure(format!("the keys {} of a split cannot be restored: {failure}", manifest.span));
-        state.restore_at(manifest.version, &mut bytes.reader()).map_err(restore_error)?;
-        state.version_agreed(self.version);
-        (self.state, self.span) = (state, Some(manifest.span));
         Ok(Progress::Done)
     }
+
+    fn seal(&mut self, at: &Key, to: GroupId) -> Progress {
+        let Some(span) = &self.metadata.span else {
+            return Progress::Refused("the group has not opened".to_owned());
+        };
+        match (span.cut(at), self.metadata.outgoing) {
+            (_, Some(group)) if group == to => Progress::Sealed,
+            // A range only shrinks, so this split is already complete.
+            (None, _) => Progress::Done,
+            (Some(_), Some(group)) => {
+                Progress::Refused(format!("an earlier split still waits for group {group}"))
+            }
+            _ if self.metadata.is_fenced() => Progress::Refused("an import is in progress".to_owned()),
+            (Some((lower, _)), None) => {
+                self.user.seal(at);
+                self.metadata.outgoing = Some(to);
+                if mutated("shard/sealed-keys-served") {
+                    return Progress::Sealed;
+                }
+                self.metadata.span = Some(lower);
+                Progress::Sealed
+            }
+        }
+    }
+
+    fn release(&mut self, group: GroupId) -> Result<(), Failure> {
+        let split_key = self.metadata.span.as_ref().and_then(|span| span.bounds().end);
+        match (self.metadata.outgoing.take_if(|to| *to == group), split_key) {
+            (Some(_), Some(split_key)) => self.user.release(self.at, split_key),
+            _ => Ok(()),
+        }
+    }
+
+    /// A failed restore stops this replica: it may succeed on another replica, so an error response would let the replicas diverge.
+    fn take_half(&mut self, manifest: Manifest, offset: u64, bytes: Bytes) -> Result<Progress, Failure> {
+        match Incoming::receive(&mut self.metadata.incoming, manifest, offset, bytes) {
+            Received::Part(len) => Ok(Progress::Wants(len)),
+            Received::Damaged => Ok(damaged()),
+            Received::Whole(Incoming { manifest: Manifest { span, version, .. }, chunks, .. }) => {
+                let restored = self.user.restore(version, chunks);
+                restored
+                    .map_err(|it| Failure(format!("the keys {span} of a split cannot be restored: {it}")))?;
+                Ok(self.open(span))
+            }
+        }
+    }
+
+    /// Replaces the responses. Any copy from after the seal knows all commands of the sealed keys, so a late copy does no harm.
+    fn take_responses(&mut self, manifest: Manifest, offset: u64, bytes: Bytes) -> Result<Progress, Failure> {
+        match Incoming::receive(&mut self.metadata.incoming_responses, manifest, offset, bytes) {
+            Received::Part(len) => Ok(Progress::Wants(len)),
+            Received::Damaged => Ok(damaged()),
+            Received::Whole(Incoming { chunks, len, .. }) => {
+                if !mutated("shard/responses-not-inherited") {
+                    *self.responses = Responses::decode(&chunks.concat())?;
+                }
+                Ok(Progress::Wants(len))
+            }
+        }
+    }
+
+    fn take_page(
+        &mut self,
+        (start, next): (Key, Option<Key>),
+        manifest: Manifest,
+        offset: u64,
+        bytes: Bytes,
+    ) -> Result<Progress, Failure> {
+        let wanted = self.metadata.next_key.clone().unwrap_or_else(|| manifest.span.bounds().start);
+        if start != wanted && !mutated("shard/page-out-of-order") {
+            return Ok(Progress::WantsPage(wanted, 0));
+        }
+        match Incoming::receive(&mut self.metadata.incoming, manifest, offset, bytes) {
+            Received::Part(len) => Ok(Progress::WantsPage(wanted, len)),
+            Received::Damaged => Ok(damaged()),
+            Received::Whole(Incoming { manifest, chunks, len }) => {
+                if len > 0 {
+                    self.user.insert_page(self.at, chunks.concat().into())?;
+                }
+                self.metadata.next_key.clone_from(&next);
+                Ok(next.map_or_else(|| self.open(manifest.span), |next| Progress::WantsPage(next, 0)))
+            }
+        }
+    }
+
+    fn open(&mut self, span: Span) -> Progress {
+        (self.metadata.span, self.metadata.incoming_responses) = (Some(span), None);
+        Progress::Done
+    }
+}
+
+fn damaged() -> Progress {
+    Progress::Refused("the chunks of the split's upper half do not match its checksum".to_owned())
 }

@@ -49,6 +49,19 @@ const BUGS_OF_THE_PLANNER: &[&str] = &[
     "report/dead-voter-counted",
 ];
 
+/// The bugs that only the tests in `shard` and `storages` catch.
+const BUGS_OF_THE_SHARD: &[&str] = &[
+    "export/sealed-half-skipped",
+    "shard/buckets-not-stored",
+    "shard/expired-retry-applied",
+    "shard/fenced-after-a-write",
+    "shard/page-out-of-order",
+    "shard/read-during-release",
+    "shard/responses-not-inherited",
+    "shard/retry-applied",
+    "shard/snapshot-without-responses",
+];
+
 #[test]
 #[ignore = "takes long"]
 fn seeded_bugs_violate_their_properties() {
@@ -69,7 +82,12 @@ fn bug_list_covers_all_properties_and_mutations() {
     assert_eq!(BUGS.iter().map(|bug| bug.1).collect::<BTreeSet<_>>(), properties::ALL.into());
     let mut in_code = BTreeSet::new();
     collect_bug_names(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &mut in_code);
-    let listed = BUGS.iter().map(|bug| &bug.0).chain(BUGS_OF_THE_MAP).chain(BUGS_OF_THE_PLANNER);
+    let listed = BUGS
+        .iter()
+        .map(|bug| &bug.0)
+        .chain(BUGS_OF_THE_MAP)
+        .chain(BUGS_OF_THE_SHARD)
+        .chain(BUGS_OF_THE_PLANNER);
     assert_eq!(in_code, listed.map(|bug| (*bug).to_owned()).collect());
 }
 

@@ -129,7 +129,7 @@ fn until_sealed(world: &mut World) -> u64 {
     let leader = world.leader_of(old);
     world.run_ok_on(leader, async move |actor| {
         let replica = actor.partitions.context().replica(old).unwrap();
-        while replica.read(move |shard| shard.sealed_for(new_group).unwrap().is_none()).await? {}
+        while replica.read(move |shard| shard.sealed_to().is_none_or(|(to, _)| to != new_group)).await? {}
         Ok(())
     });
     leader

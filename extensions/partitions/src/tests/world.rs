@@ -96,7 +96,8 @@ impl World {
                 fault_state.apply_log_loss(&host).await?;
                 let builder =
                     Partitions::open(&host).engine_options(E::options()).hosts(1..=spec.first_hosts);
-                let builder = builder.config(PartitionsConfig::default().piece_bytes_max(8));
+                let builder =
+                    builder.config(PartitionsConfig::default().piece_bytes_max(8).inflight_pieces_max(2));
                 let builder = match spec.slots {
                     _ if process.id().0 > spec.first_hosts => builder.join(),
                     Some(slots) => builder.by_hash(slots),

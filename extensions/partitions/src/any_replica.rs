@@ -1,0 +1,69 @@
+//! Calls of exports and imports to any replica of a group, with retries.
+
+use std::sync::Arc;
+
+use consensus_api::{GroupId, NodeId};
+use node::Node;
+
+use crate::error::Error;
+use crate::map::Map;
+use crate::partition::Partition;
+use crate::router::Router;
+use crate::rpc::procedure::Procedure;
+use crate::shard::Shard;
+use crate::timer::{sleep, unless};
+
+impl<S: Partition> Router<S> {
+    /// Runs the idempotent `attempt` with the newest map, and again after each temporary failure, until `request_deadline`.
+    pub(crate) async fn retry<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        attempt: impl Fn(Arc<Map>) -> F,
+    ) -> Result<T, Error> {
+        let context = &*self.context;
+        let deadline = context.after(context.config.request_deadline);
+        self.wait_for_upgrade(deadline).await?;
+        loop {
+            match attempt(context.known_map(deadline).await?).await {
+                Err(Error::Unavailable { .. } | Error::OutcomeUnknown { .. })
+                    if context.clock.now() < deadline => {}
+                outcome => return outcome,
+            }
+            sleep(&*context.clock, context.config.probe_timeout / 8).await;
+        }
+    }
+
+    /// Executes `request` on the first host of `group` that can serve it, and returns that host with the response. The request may take up
+    /// to `change_deadline`, as long as the host responds to probes.
+    pub(crate) async fn call_any_replica<P: Procedure<S> + Clone>(
+        &self,
+        map: &Map,
+        group: GroupId,
+        request: P,
+    ) -> Result<(NodeId, P::Output), Error> {
+        let context = &*self.context;
+        let mut hosts = map.placement(group).map_or_else(Vec::new, |it| it.replicas().collect());
+        hosts.sort_by_cached_key(|host| (*host != context.id, context.rpc.is_suspected(*host)));
+        let mut error = Error::unavailable(format!("the map has no group {group}"));
+        for host in hosts {
+            let call = self.call(host, request.clone(), context.after(context.config.change_deadline));
+            let outcome = if host == context.id {
+                Some(call.await)
+            } else {
+                unless(self.wait_until_unreachable(host, group), call).await
+            };
+            match outcome.unwrap_or_else(|| Err(Error::unavailable(format!("host {host} does not answer")))) {
+                Err(unavailable @ Error::Unavailable { .. }) => error = unavailable,
+                outcome => return outcome.map(|output| (host, output)),
+            }
+        }
+        Err(error)
+    }
+
+    /// Returns this host's replica of `group`, if it knows a leader.
+    pub(crate) fn replica_with_leader(&self, group: GroupId) -> Result<Node<Shard<S>>, Error> {
+        let replica = self.context.replica(group).filter(|replica| replica.known_leader().is_some());
+        replica.ok_or_else(|| {
+            Error::unavailable(format!("host {} has no leader of group {group}", self.context.id))
+        })
+    }
+}

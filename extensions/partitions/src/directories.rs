@@ -1,0 +1,224 @@
+//! [`Directories`]: the databases of a host's partitions on disk.
+//!
+//! ```text
+//! LOCK                    locked while a process uses the directory
+//! group-<id>/             the state directory of a replica
+//! orphan-<id>-<n>/        a state directory whose log was lost; the operator may delete it
+//! tmp/                    exports in progress; emptied at startup
+//! ```
+
+use std::collections::BTreeSet;
+use std::fs::{self, File, TryLockError};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{io, iter};
+
+use consensus_api::database::{ExportFn, Records};
+use consensus_api::{Failure, GroupId};
+use node::{DiskError, Host, OnDisk};
+
+use crate::builder::PartitionsBuilder;
+use crate::disk_partition::{DiskPartition, Page};
+use crate::handle::Partitions;
+use crate::image::Spool;
+use crate::key::KeyRange;
+use crate::shard::factory::{Disk, EncodedPage, Factory};
+use crate::shard::request::encode_with_header;
+
+const GROUP: &str = "group-";
+const SCRATCH: &str = "tmp";
+
+type OpenFn<D> = dyn Fn(&Path) -> Result<D, DiskError> + Send + Sync;
+
+impl<D: DiskPartition> Partitions<OnDisk<D>> {
+    /// Returns a builder for partitions that keep their states on disk, each replica in a subdirectory of `directory`. This function blocks
+    /// briefly. `directory` is created if it is missing, and belongs together with the host's logs.
+    ///
+    /// `open` opens the database in the directory that it gets, or creates an empty database there, as for [`OnDisk::open`]. It is called
+    /// for each replica, so give each database a small cache.
+    ///
+    /// # Errors
+    /// An error of the file system. Also fails if another host uses `directory`.
+    pub fn open_on_disk<H: 'static, E: 'static>(
+        host: &Host<H, E>,
+        directory: impl AsRef<Path>,
+        open: impl Fn(&Path) -> Result<D, DiskError> + Send + Sync + 'static,
+    ) -> io::Result<PartitionsBuilder<OnDisk<D>, H, E>> {
+        let root = directory.as_ref();
+        let with_path = |error: io::Error| {
+            io::Error::new(error.kind(), format!("cannot open the partitions in {}: {error}", root.display()))
+        };
+        let directories = Directories::new(root, Arc::new(open)).map_err(with_path)?;
+        Ok(Self::with_factory(host, Factory::Disk(Arc::new(directories))))
+    }
+}
+
+/// The directory with a host's databases, and the user's function that opens a database.
+struct Directories<D> {
+    root: PathBuf,
+    open: Arc<OpenFn<D>>,
+    /// The groups that have a directory.
+    groups: Mutex<BTreeSet<GroupId>>,
+    exports: AtomicU64,
+    _lock: File,
+}
+
+impl<D: DiskPartition> Directories<D> {
+    /// Creates and locks `root`, and removes the exports of an earlier process.
+    fn new(root: &Path, open: Arc<OpenFn<D>>) -> io::Result<Self> {
+        let root = std::path::absolute(root)?;
+        create_private(&root)?;
+        // A replica makes its own directory durable, but not the name of `root`.
+        if cfg!(unix) {
+            root.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())?;
+        }
+        let lock = File::create(root.join("LOCK"))?;
+        lock.try_lock().map_err(|error| match error {
+            TryLockError::WouldBlock => io::Error::other("another host uses it; stop that host"),
+            TryLockError::Error(error) => error,
+        })?;
+        remove_directory(&root.join(SCRATCH))?;
+        let mut groups = BTreeSet::new();
+        for entry in fs::read_dir(&root)? {
+            let name = entry?.file_name();
+            groups.extend(name.to_str().and_then(|name| name.strip_prefix(GROUP)?.parse().ok()).map(GroupId));
+        }
+        Ok(Self { root, open, groups: Mutex::new(groups), exports: AtomicU64::new(0), _lock: lock })
+    }
+
+    fn path_of(&self, group: GroupId) -> PathBuf {
+        self.root.join(format!("{GROUP}{}", group.0))
+    }
+
+    /// Renames the directory of `group`, if it exists. The data is not deleted: with wrong log files, it may be the only copy.
+    fn set_aside(&self, group: GroupId) -> io::Result<()> {
+        let path = self.path_of(group);
+        if !path.try_exists()? {
+            return Ok(());
+        }
+        let mut names = (1..=u32::MAX).map(|number| self.root.join(format!("orphan-{}-{number}", group.0)));
+        let orphan = names.find(|name| !name.exists()).ok_or(io::ErrorKind::AlreadyExists)?;
+        fs::rename(&path, &orphan)?;
+        tracing::warn!(
+            "group {group} has a database but no log, so the database is moved to {}; delete it once the partition is healthy",
+            orphan.display()
+        );
+        Ok(())
+    }
+
+    fn known_groups(&self) -> MutexGuard<'_, BTreeSet<GroupId>> {
+        self.groups.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<D: DiskPartition> Disk<OnDisk<D>> for Directories<D> {
+    fn open(&self, group: GroupId, has_log: bool) -> Result<OnDisk<D>, Failure> {
+        if !has_log {
+            self.set_aside(group)?;
+        }
+        self.known_groups().insert(group);
+        let open = self.open.clone();
+        OnDisk::open(self.path_of(group), move |directory| open(directory)).map_err(failure)
+    }
+
+    fn groups(&self) -> Vec<GroupId> {
+        self.known_groups().iter().copied().collect()
+    }
+
+    fn remove(&self, group: GroupId) -> Result<(), Failure> {
+        let path = self.path_of(group);
+        remove_directory(&path)
+            .map_err(|error| Failure(format!("cannot remove {}: {error}", path.display())))?;
+        self.known_groups().remove(&group);
+        Ok(())
+    }
+
+    fn delete(&self, range: KeyRange) -> D::Command {
+        D::delete_range(range)
+    }
+
+    fn page(
+        &self,
+        state: &OnDisk<D>,
+        range: &KeyRange,
+        bytes_max: usize,
+    ) -> Result<Option<EncodedPage>, Failure> {
+        page_of(&**state, range, bytes_max)
+    }
+
+    fn export_with(&self, state: &OnDisk<D>, records: Records) -> Result<ExportFn, Failure> {
+        state.export_with(records)
+    }
+
+    fn spool(&self, export: ExportFn, range: KeyRange, bytes_max: usize) -> Result<(Spool, u32), Failure> {
+        let number = self.exports.fetch_add(1, Ordering::Relaxed);
+        let scratch = Scratch(self.root.join(SCRATCH).join(number.to_string()));
+        let directory = scratch.0.join("copy");
+        create_private(&directory)?;
+        export(&directory)?;
+        let copy = (self.open)(&directory).map_err(failure)?;
+        let (mut rest, mut version) = (Some(range), 0);
+        let pages = iter::from_fn(|| {
+            let range = rest.take()?;
+            let page = page_of(&copy, &range, bytes_max).transpose()?;
+            Some(page.map(|page| {
+                rest = page.next.map(|start| KeyRange { start, end: range.end });
+                version = page.version.max(version);
+                page.command
+            }))
+        });
+        // The open file outlives its name, so that nothing is left behind.
+        let spool = Spool::in_file(File::create_new(scratch.0.join("pages"))?, pages)?;
+        Ok((spool, version))
+    }
+}
+
+/// Calls `copy_range`, and checks that the page makes progress within `range`.
+fn page_of<D: DiskPartition>(
+    database: &D,
+    range: &KeyRange,
+    bytes_max: usize,
+) -> Result<Option<EncodedPage>, Failure> {
+    let Some(Page { command, next }) = database.copy_range(range, bytes_max).map_err(failure)? else {
+        return Ok(None);
+    };
+    if let Some(next) = next.as_ref().filter(|next| range.cut(next).is_none()) {
+        return Err(Failure(format!(
+            "`copy_range` returned the next key {next} for {range}; it must be in that range, after the keys of the page"
+        )));
+    }
+    let bytes =
+        encode_with_header(&[], &command).map_err(|error| Failure(format!("a page is invalid: {error}")))?;
+    Ok(Some(EncodedPage { command: bytes, version: D::version_needed(&command), next }))
+}
+
+/// A temporary directory, which is removed when this value is dropped.
+struct Scratch(PathBuf);
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        if let Err(error) = remove_directory(&self.0) {
+            tracing::warn!("cannot remove {}, which the next start removes: {error}", self.0.display());
+        }
+    }
+}
+
+/// Creates a directory and its parents. Only the owner of the process can read them.
+fn create_private(path: &Path) -> io::Result<()> {
+    let mut builder = fs::DirBuilder::new();
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    builder.recursive(true).create(path)
+}
+
+fn remove_directory(path: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
+
+fn failure(error: DiskError) -> Failure {
+    Failure::with_sources(&*error)
+}

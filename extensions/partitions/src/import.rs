@@ -1,0 +1,152 @@
+//! Imports an image into an empty partition with the same keys, from any host: [`begin`], [`write`] for each chunk, [`load`], and [`open`].
+//!
+//! The partition serves nothing from `begin` until `open` or [`abort`]. `id` identifies the backup. Each call is idempotent, and is retried
+//! until `request_deadline`.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use consensus_api::{GroupId, Payload};
+use serde::{Deserialize, Serialize};
+
+use crate::error::Error;
+use crate::image::Image;
+use crate::map::Map;
+use crate::map::placement::Stage;
+use crate::partition::Partition;
+use crate::router::Router;
+use crate::rpc::procedure::Procedure;
+pub(crate) use crate::shard::import::ImportStage;
+use crate::shard::import::ImportStep;
+use crate::shard::transfer::{Progress, Step};
+use crate::span::Span;
+
+/// Fences the empty partition `span`. If the partition has already begun this import, only returns its stage.
+pub(crate) async fn begin<S: Partition>(
+    router: &Router<S>,
+    id: u64,
+    span: &Span,
+) -> Result<ImportStage, Error> {
+    let index = match send(router, id, span, ImportStep::Watch).await? {
+        Progress::Watching(index) => index,
+        other => return stage_of(&other),
+    };
+    inspect(router, span, Check::IsEmpty(span.clone())).await?;
+    stage_of(&send(router, id, span, ImportStep::Fence(index)).await?)
+}
+
+/// Delivers the chunk `number` of `image`. The partition must have received all earlier chunks.
+pub(crate) async fn write<S: Partition>(
+    router: &Router<S>,
+    id: u64,
+    image: &Image,
+    number: u64,
+    chunk: Bytes,
+) -> Result<(), Error> {
+    // A page that does not decode would stop all replicas.
+    match (image.is_on_disk, router.context.is_on_disk) {
+        (true, true) => {
+            drop(S::Command::decode(chunk.clone()).map_err(|error| unusable(&image.span, error))?);
+        }
+        (false, false) => {}
+        (true, false) => return Err(unusable(&image.span, "it comes from a partition on disk")),
+        (false, true) => return Err(unusable(&image.span, "it comes from a partition in memory")),
+    }
+    let step = ImportStep::Chunk { number, version: image.version, bytes: chunk };
+    match stage_of(&send(router, id, &image.span, step).await?)? {
+        ImportStage::Receiving { chunks } if chunks <= number => {
+            Err(Error::refused(format!("the partition {} needs chunk {chunks} first", image.span)))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Checks that the partition has received `image` completely, and loads it. The partition stays fenced.
+pub(crate) async fn load<S: Partition>(router: &Router<S>, id: u64, image: &Image) -> Result<(), Error> {
+    inspect(router, &image.span, Check::Restores { id, image: image.clone() }).await?;
+    send(router, id, &image.span, ImportStep::Load(image.clone())).await.map(drop)
+}
+
+/// Makes the partition serve the loaded image.
+pub(crate) async fn open<S: Partition>(router: &Router<S>, id: u64, span: &Span) -> Result<(), Error> {
+    send(router, id, span, ImportStep::Open).await.map(drop)
+}
+
+/// Makes the partition empty, and lets it serve again. Does nothing if the partition has not begun this import. Refused after [`open`].
+pub(crate) async fn abort<S: Partition>(router: &Router<S>, id: u64, span: &Span) -> Result<(), Error> {
+    send(router, id, span, ImportStep::Abort).await.map(drop)
+}
+
+async fn send<S: Partition>(
+    router: &Router<S>,
+    id: u64,
+    span: &Span,
+    step: ImportStep,
+) -> Result<Progress, Error> {
+    let step = &Step::Import { id, span: span.clone(), step };
+    router.retry(|map| async move { router.send_step(group_of(&map, span)?, step).await }).await
+}
+
+async fn inspect<S: Partition>(router: &Router<S>, span: &Span, check: Check) -> Result<(), Error> {
+    let check = &check;
+    let attempt = |map: Arc<Map>| async move {
+        let group = group_of(&map, span)?;
+        router.call_any_replica(&map, group, Inspect { group, check: check.clone() }).await
+    };
+    router.retry(attempt).await.map(drop)
+}
+
+/// Returns the serving group whose keys begin like `span`.
+fn group_of(map: &Map, span: &Span) -> Result<GroupId, Error> {
+    let partition = map.partition_at(span).filter(|it| it.span.bounds().start == span.bounds().start);
+    let group = partition.map(|it| it.group).filter(|group| map.stage(*group) == Some(Stage::Serving));
+    group.ok_or_else(|| Error::unavailable(format!("the map has no serving partition {span}")))
+}
+
+fn stage_of(progress: &Progress) -> Result<ImportStage, Error> {
+    match progress {
+        Progress::Import(stage) => Ok(*stage),
+        other => Err(Error::refused(format!("a step of the import has the unexpected result {other:?}"))),
+    }
+}
+
+fn unusable(span: &Span, cause: impl std::fmt::Display) -> Error {
+    Error::refused(format!("this service cannot import the image of {span}: {cause}"))
+}
+
+/// The request to check the local replica of `group` after a linearizable read. A failed check is [`Error::Refused`].
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Inspect {
+    group: GroupId,
+    check: Check,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+enum Check {
+    IsEmpty(Span),
+    Restores { id: u64, image: Image },
+}
+
+impl<S: Partition> Procedure<S> for Inspect {
+    const ID: u16 = 23;
+
+    type Output = ();
+
+    async fn serve(self, router: &Router<S>) -> Result<(), Error> {
+        let replica = router.replica_with_leader(self.group)?;
+        match self.check {
+            Check::IsEmpty(span) => {
+                let not_empty = format!("the partition {span} is not empty; import into a new cluster");
+                let is_empty = replica.read(move |shard| shard.is_empty(&span)).await?;
+                let is_empty =
+                    replica.run_blocking(|| is_empty.run()).await?.map_err(|it| Error::unavailable(it.0))?;
+                if is_empty { Ok(()) } else { Err(Error::refused(not_empty)) }
+            }
+            Check::Restores { id, image } => {
+                let span = image.span.clone();
+                let check = replica.read(move |shard| shard.check_import(id, &image)).await?;
+                replica.run_blocking(|| check.run()).await?.map_err(|failure| unusable(&span, failure))
+            }
+        }
+    }
+}

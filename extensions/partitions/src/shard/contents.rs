@@ -1,0 +1,204 @@
+//! Reads of a shard's whole state or sealed half, for splits, exports and imports.
+//!
+//! A read of a state in memory delays the commands, so it only takes a snapshot, and returns the slow part as a [`Deferred`].
+
+use bytes::Bytes;
+use consensus_api::{Failure, GroupId, Snapshot};
+
+use crate::chunks::{ChunkReader, chunks_of};
+use crate::image::{Image, Spool};
+use crate::key::KeyRange;
+use crate::partition::Partition;
+use crate::shard::factory::EncodedPage;
+use crate::shard::import::Import;
+use crate::shard::metadata::Metadata;
+use crate::shard::responses::Responses;
+use crate::shard::{Shard, Storage};
+use crate::span::Span;
+
+/// Blocking work that no longer needs the shard.
+pub(crate) struct Deferred<T>(Box<dyn FnOnce() -> Result<T, Failure> + Send>);
+
+impl<T> Deferred<T> {
+    fn of(work: impl FnOnce() -> Result<T, Failure> + Send + 'static) -> Self {
+        Self(Box::new(work))
+    }
+
+    pub(crate) fn run(self) -> Result<T, Failure> {
+        self.0()
+    }
+}
+
+/// The part of a shard that is copied to a new group.
+#[derive(Clone, Copy)]
+pub(crate) enum Source {
+    /// The half that is sealed for this group.
+    SealedFor(GroupId),
+    /// Some served or sealed keys of a replica whose group has lost its quorum, so that its state no longer changes.
+    Survivor,
+}
+
+/// The state that is sent to a new group.
+pub(crate) struct Contents {
+    /// The version of the user's state machine that the group has agreed on.
+    pub(crate) version: u32,
+    /// The encoded responses, unless the shard has never had an exactly-once command.
+    pub(crate) responses: Option<Bytes>,
+    /// The snapshot of a state in memory, in chunks. A state on disk is read with [`Shard::page`].
+    pub(crate) snapshot: Option<Deferred<Vec<Bytes>>>,
+}
+
+impl Metadata {
+    /// Returns the new group of the sealed half, and a range that contains the half.
+    fn sealed_to(&self) -> Option<(GroupId, Span)> {
+        Some((self.outgoing?, Span::Range(KeyRange::starting_at(self.span.as_ref()?.bounds().end?))))
+    }
+
+    /// Returns true if the keys `span` of `source` are in the sealed half, and false if they are served. Fails if the shard lacks them.
+    fn is_sealed(&self, source: Source, span: &Span) -> Result<bool, Failure> {
+        match source {
+            Source::SealedFor(group) if self.outgoing == Some(group) => Ok(true),
+            Source::SealedFor(_) => Err(Failure("another host has released the upper half".to_owned())),
+            Source::Survivor if self.served().is_some_and(|served| served.covers(span)) => Ok(false),
+            Source::Survivor if self.sealed_to().is_some_and(|(_, sealed)| sealed.covers(span)) => Ok(true),
+            Source::Survivor => Err(Failure("the replica does not have these keys".to_owned())),
+        }
+    }
+}
+
+impl<S: Partition> Shard<S> {
+    /// Returns the new group of the sealed half, and the keys from the split key on. The half may end earlier.
+    #[allow(dead_code, reason = "the recovery is not written yet")]
+    pub(crate) fn sealed_to(&self) -> Option<(GroupId, Span)> {
+        self.metadata.sealed_to()
+    }
+
+    /// Returns the state of the keys `span` in `source`.
+    pub(crate) fn contents(
+        &self,
+        source: Source,
+        span: &Span,
+        chunk_bytes: usize,
+    ) -> Result<Contents, Failure> {
+        let version = self.version;
+        let encoded =
+            |responses: &Responses| (!responses.times().is_unused()).then(|| responses.encode().into());
+        let memory = match &self.storage {
+            Storage::Memory(memory) => memory,
+            Storage::Disk(view) => {
+                return view.between_commits(|own, _| {
+                    own.metadata.is_sealed(source, span)?;
+                    Ok(Contents { version: own.version, responses: encoded(&own.responses), snapshot: None })
+                });
+            }
+        };
+        let is_sealed = self.metadata.is_sealed(source, span)?;
+        let snapshot = memory.half.as_ref().filter(|_| is_sealed).unwrap_or(&self.state).snapshot_at(version);
+        let trimming = matches!(source, Source::Survivor).then(|| (memory.empty.clone(), span.bounds()));
+        let encode = move || {
+            let chunks = chunks_of(snapshot, chunk_bytes)?;
+            let Some((empty, range)) = trimming.filter(|(_, range)| *range != KeyRange::all()) else {
+                return Ok(chunks);
+            };
+            Ok(chunks_of(trimmed(empty(), version, chunks, &range)?.snapshot_at(version), chunk_bytes)?)
+        };
+        Ok(Contents { version, responses: encoded(&memory.responses), snapshot: Some(Deferred::of(encode)) })
+    }
+
+    /// Returns the first page of `range` in `source`, or `None` if `range` has no key. The state must be on disk.
+    pub(crate) fn page(
+        &self,
+        source: Source,
+        range: KeyRange,
+        bytes_max: usize,
+    ) -> Result<Option<EncodedPage>, Failure> {
+        let Storage::Disk(view) = &self.storage else {
+            return Err(Failure("the state is in memory".to_owned()));
+        };
+        if let Source::SealedFor(_) = source {
+            self.metadata.is_sealed(source, &Span::Range(range.clone()))?;
+        }
+        let page = view.disk().page(&self.state, &range, bytes_max)?;
+        if view.is_current() { Ok(page) } else { Err(Failure("the keys have changed".to_owned())) }
+    }
+
+    /// Takes a consistent view of the served keys, and returns the work that writes their image. Returns `None` if the shard serves no keys.
+    pub(crate) fn image(&self, chunk_bytes: usize) -> Result<Option<Deferred<(Image, Spool)>>, Failure> {
+        let Storage::Disk(view) = &self.storage else {
+            let Some(span) = self.metadata.served().cloned() else { return Ok(None) };
+            let (version, snapshot) = (self.version, self.state.snapshot_at(self.version));
+            return Ok(Some(Deferred::of(move || {
+                let spool = Spool::in_memory(chunks_of(snapshot, chunk_bytes)?);
+                Ok((spool.image(span, version), spool))
+            })));
+        };
+        view.between_commits(|own, user| {
+            let Some(span) = own.metadata.served().cloned() else { return Ok(None) };
+            let (version, export, disk) = (own.version, user.export()?, view.shared_disk());
+            let write = Deferred::of(move || {
+                let (spool, needed) = disk.spool(export, span.bounds(), chunk_bytes)?;
+                Ok((spool.image(span, version.max(needed)), spool))
+            });
+            Ok(Some(write))
+        })
+    }
+
+    /// Returns the work that checks whether the state of `span` is that of a new partition.
+    pub(crate) fn is_empty(&self, span: &Span) -> Deferred<bool> {
+        match &self.storage {
+            Storage::Disk(view) => {
+                let page = view.disk().page(&self.state, &span.bounds(), 1);
+                Deferred::of(move || Ok(page?.is_none()))
+            }
+            Storage::Memory(memory) => {
+                let mut empty = (memory.empty)();
+                empty.version_agreed(self.version);
+                let (empty, state) = (empty.snapshot_at(self.version), self.state.snapshot_at(self.version));
+                Deferred::of(move || is_same_state(empty, state))
+            }
+        }
+    }
+
+    /// Returns the work that checks whether the received chunks of the import `id` can be restored as `image`. `Load` would stop all
+    /// replicas otherwise.
+    pub(crate) fn check_import(&self, id: u64, image: &Image) -> Deferred<()> {
+        let (Storage::Memory(memory), Some(Import::Receiving { id: receiving, tally, chunks })) =
+            (&self.storage, &self.metadata.import)
+        else {
+            return Deferred::of(|| Ok(()));
+        };
+        let is_complete = *receiving == id && *tally == image.tally();
+        let (mut state, version, chunks) = ((memory.empty)(), image.version, chunks.clone());
+        Deferred::of(move || {
+            if !is_complete {
+                return Err(Failure("chunks are missing or damaged".to_owned()));
+            }
+            state.restore_at(version, &mut ChunkReader::new(chunks))
+        })
+    }
+}
+
+/// Restores a snapshot into the empty `state`, and drops the keys outside `range`.
+fn trimmed<S: Partition>(
+    mut state: S,
+    version: u32,
+    chunks: Vec<Bytes>,
+    range: &KeyRange,
+) -> Result<S, Failure> {
+    state.restore_at(version, &mut ChunkReader::new(chunks))?;
+    state.version_agreed(version);
+    if let Some(end) = &range.end {
+        drop(state.split_off(end.as_ref()));
+    }
+    Ok(if range.start.0.is_empty() { state } else { state.split_off(range.start.as_ref()) })
+}
+
+/// Compares the canonical encodings, without buffering more than the encoding of `small`.
+fn is_same_state<T: Snapshot>(small: T, other: T) -> Result<bool, Failure> {
+    let mut expected = Vec::new();
+    small.write_canonical(&mut expected)?;
+    let mut actual = vec![0; expected.len()];
+    let mut unwritten = &mut actual[..];
+    let has_same_len = other.write_canonical(&mut unwritten).is_ok() && unwritten.is_empty();
+    Ok(has_same_len && actual == expected)
+}

@@ -1,0 +1,234 @@
+//! [`ShardDatabase`]: a shard whose state is on disk. It commits its own records in the transactions of the user's database, so a crash
+//! never separates them from the user's data.
+//!
+//! ```text
+//!  key u32::MAX            head: u8 format, then the agreed version, the metadata, and the times of the responses
+//!  key u32::MAX - 1 - n    bucket n of the responses
+//! ```
+//!
+//! The node's own records count up from key 0.
+
+use std::io::Read;
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use consensus_api::database::{Database, ExportFn, LastError, Records, Transaction};
+use consensus_api::{Failure, Index, LogTime};
+
+use crate::mutation::mutated;
+use crate::partition::Partition;
+use crate::shard::apply::{Applying, UserState};
+use crate::shard::factory::Disk;
+use crate::shard::metadata::Metadata;
+use crate::shard::request::ShardCommand;
+use crate::shard::responses::{self, BUCKETS, Responses, Times};
+use crate::shard::usage::Usage;
+use crate::shard::{Shard, Storage};
+
+const HEAD_KEY: u32 = u32::MAX;
+const FORMAT: u8 = 1;
+
+/// The user's database, with the shard's own state.
+struct ShardDatabase<S> {
+    user: Arc<dyn Database<S>>,
+    disk: Arc<dyn Disk<S>>,
+    usage: Arc<Usage>,
+    /// Locked during each call of a `DiskStateMachine` method, so it matches the database whenever it is unlocked.
+    own: Mutex<OwnState>,
+    /// The metadata of the last commit. Readers use it, so that they do not wait for a transaction.
+    published: Mutex<Published>,
+    /// Number of transactions that may have withdrawn keys. It rises before such a transaction is committed.
+    changes: AtomicU64,
+}
+
+/// The shard's own replicated state.
+#[derive(Default)]
+pub(super) struct OwnState {
+    pub(super) version: u32,
+    pub(super) metadata: Metadata,
+    pub(super) responses: Responses,
+}
+
+#[derive(Clone, Default)]
+struct Published {
+    version: u32,
+    metadata: Metadata,
+    changes: u64,
+}
+
+/// A reader's link to the database of a shard.
+pub(super) struct DiskView<S> {
+    database: Arc<ShardDatabase<S>>,
+    /// The number of changes that the reader's metadata includes.
+    changes: u64,
+}
+
+/// Returns the shard whose database is that of `state`.
+pub(super) fn open<S: Partition>(state: S, disk: Arc<dyn Disk<S>>) -> Result<Shard<S>, Failure> {
+    let user = state.database().ok_or_else(|| Failure("the state is not on disk".to_owned()))?;
+    let own = OwnState::load(&*user)?.unwrap_or_default();
+    let published = Mutex::new(own.published(0));
+    let (usage, changes) = Default::default();
+    Ok(Handle(Arc::new(ShardDatabase { user, disk, usage, own: Mutex::new(own), published, changes })).view())
+}
+
+impl<S: Partition> DiskView<S> {
+    pub(super) fn is_current(&self) -> bool {
+        self.database.changes.load(Ordering::SeqCst) == self.changes || mutated("shard/read-during-release")
+    }
+
+    pub(super) fn disk(&self) -> &dyn Disk<S> {
+        &*self.database.disk
+    }
+
+    pub(super) fn shared_disk(&self) -> Arc<dyn Disk<S>> {
+        self.database.disk.clone()
+    }
+
+    pub(super) fn database(&self) -> Arc<dyn Database<Shard<S>>> {
+        Arc::new(Handle(self.database.clone()))
+    }
+
+    /// Runs `read` between 2 transactions.
+    pub(super) fn between_commits<T>(&self, read: impl FnOnce(&OwnState, &dyn Database<S>) -> T) -> T {
+        read(&lock(&self.database.own), &*self.database.user)
+    }
+}
+
+impl OwnState {
+    /// Reads the records, or returns `None` if the database has none.
+    fn load<S: Partition>(user: &dyn Database<S>) -> Result<Option<Self>, Failure> {
+        let Some(head) = user.record(HEAD_KEY)? else { return Ok(None) };
+        let Some((&FORMAT, head)) = head.split_first() else {
+            return Err(Failure(
+                "the partition's records have an unknown format; use a newer program".to_owned(),
+            ));
+        };
+        let (version, metadata, times): (u32, Metadata, Times) = responses::decode(head)?;
+        let mut responses = Responses::with_times(times);
+        for bucket in (0..BUCKETS).filter(|_| !times.is_unused()) {
+            user.record(bucket_key(bucket))?.map_or(Ok(()), |bytes| responses.insert_bucket(&bytes))?;
+        }
+        drop(responses.take_changed_buckets());
+        Ok(Some(Self { version, metadata, responses }))
+    }
+
+    /// Returns the head record, and the records of `buckets`.
+    fn records(&self, buckets: impl Iterator<Item = u32>) -> Records {
+        let head = responses::encode(&(FORMAT, self.version, &self.metadata, self.responses.times()));
+        let buckets = buckets.map(|bucket| (bucket_key(bucket), self.responses.encode_bucket(bucket)));
+        buckets.chain([(HEAD_KEY, head)]).collect()
+    }
+
+    fn published(&self, changes: u64) -> Published {
+        Published { version: self.version, metadata: self.metadata.clone(), changes }
+    }
+}
+
+const fn bucket_key(bucket: u32) -> u32 {
+    HEAD_KEY - 1 - bucket
+}
+
+/// The node's access to a [`ShardDatabase`].
+struct Handle<S>(Arc<ShardDatabase<S>>);
+
+impl<S: Partition> Handle<S> {
+    fn publish(&self, own: &OwnState) {
+        *lock(&self.0.published) = own.published(self.0.changes.load(Ordering::SeqCst));
+    }
+
+    /// Calls the user's database, which expects 1 call at a time.
+    fn call<T>(&self, call: impl FnOnce(&OwnState, &dyn Database<S>) -> T) -> T {
+        call(&lock(&self.0.own), &*self.0.user)
+    }
+}
+
+impl<S: Partition> Database<Shard<S>> for Handle<S> {
+    fn view(&self) -> Shard<S> {
+        // Read the metadata first, so that the database is at least as new.
+        let Published { version, metadata, changes } = lock(&self.0.published).clone();
+        let storage = Storage::Disk(DiskView { database: self.0.clone(), changes });
+        Shard { metadata, state: self.0.user.view(), version, usage: self.0.usage.clone(), storage }
+    }
+
+    fn initial_digest(&self) -> Option<[u8; 16]> {
+        self.0.user.initial_digest()
+    }
+
+    fn record(&self, key: u32) -> Result<Option<Vec<u8>>, Failure> {
+        self.call(|_, user| user.record(key))
+    }
+
+    fn commit(&self, version: u32, transaction: Transaction<'_, Shard<S>>) -> Result<(), Failure> {
+        let ShardDatabase { user, disk, usage, own, changes, .. } = &*self.0;
+        let own = &mut *lock(own);
+        let before = (own.version, own.metadata.clone(), own.responses.times());
+        own.version = version;
+        user.commit(version, &mut |execute| {
+            let OwnState { metadata, responses, .. } = own;
+            let mut withdraws_keys = false;
+            let mut records = transaction(&mut |at, command: ShardCommand<S::Command>| {
+                withdraws_keys |= command.withdraws_keys();
+                let user = UserState::Disk { execute: &mut *execute, disk: &**disk };
+                Applying { at, metadata, responses, usage, user }.apply(command)
+            })?;
+            changes.fetch_add(withdraws_keys.into(), Ordering::SeqCst);
+            let buckets: Vec<u32> = own.responses.take_changed_buckets().collect();
+            let now = (own.version, &own.metadata, own.responses.times());
+            if !buckets.is_empty() || now != (before.0, &before.1, before.2) {
+                records.extend(
+                    own.records(buckets.into_iter().filter(|_| !mutated("shard/buckets-not-stored"))),
+                );
+            }
+            Ok(records)
+        })?;
+        self.publish(own);
+        Ok(())
+    }
+
+    fn flush(&self, applied: Index) -> Result<(), Failure> {
+        self.call(|_, user| user.flush(applied))
+    }
+
+    fn next_timer(&self) -> Result<Option<(LogTime, ShardCommand<S::Command>)>, Failure> {
+        self.call(|own, user| Ok(user.next_timer()?.and_then(|timer| own.metadata.served_timer::<S>(timer))))
+    }
+
+    fn replace(
+        &self,
+        index: Index,
+        version: u32,
+        from: &mut dyn Read,
+        records: Records,
+    ) -> Result<(), Failure> {
+        let own = &mut *lock(&self.0.own);
+        self.0.changes.fetch_add(1, Ordering::SeqCst);
+        self.0.user.replace(index, version, from, records)?;
+        let in_memory =
+            || Failure("the snapshot belongs to a partition in memory, which cannot move to disk".to_owned());
+        *own = OwnState::load(&*self.0.user)?.ok_or_else(in_memory)?;
+        self.0.usage.count_replacement();
+        self.publish(own);
+        Ok(())
+    }
+
+    fn export(&self) -> Result<ExportFn, Failure> {
+        self.call(|own, user| {
+            let buckets = (0..BUCKETS).filter(|_| !own.responses.times().is_unused());
+            self.0.disk.export_with(&user.view(), own.records(buckets))
+        })
+    }
+
+    fn directory(&self) -> &Path {
+        self.0.user.directory()
+    }
+
+    fn last_error(&self) -> LastError {
+        self.0.user.last_error()
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,51 @@
+//! [`Metadata`]: the replicated record of a shard's keys, and of the split or import in progress.
+
+use consensus_api::{GroupId, LogTime};
+use serde::{Deserialize, Serialize};
+
+use crate::key::Key;
+use crate::partition::Partition;
+use crate::shard::import::Import;
+use crate::shard::request::ShardCommand;
+use crate::shard::transfer::Incoming;
+use crate::span::Span;
+
+/// The keys of a shard, and the progress of a split or an import. Snapshots and databases store this struct, so a new field needs a new format.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub(super) struct Metadata {
+    /// The keys of the shard; `None` until it opens.
+    pub(super) span: Option<Span>,
+    /// The new group of the sealed half, until that group has received the half.
+    pub(super) outgoing: Option<GroupId>,
+    /// The received part of the half with which the shard will open. On disk: the received part of the next page.
+    pub(super) incoming: Option<Incoming>,
+    /// The received part of the old group's responses.
+    pub(super) incoming_responses: Option<Incoming>,
+    /// The first key of the next page that a new group on disk needs; `None` before the first page.
+    pub(super) next_key: Option<Key>,
+    pub(super) import: Option<Import>,
+}
+
+impl Metadata {
+    /// Returns the keys for which the shard serves commands and queries.
+    pub(super) fn served(&self) -> Option<&Span> {
+        self.span.as_ref().filter(|_| !self.is_fenced())
+    }
+
+    pub(super) fn is_fenced(&self) -> bool {
+        self.import.as_ref().is_some_and(Import::is_fenced)
+    }
+
+    pub(super) fn is_transferring(&self) -> bool {
+        self.outgoing.is_some() || self.incoming.is_some() || self.is_fenced()
+    }
+
+    /// Returns the user's timer if the shard serves the keys of its command. A rejected command would leave the timer set, and it would
+    /// fire without end.
+    pub(super) fn served_timer<S: Partition>(
+        &self,
+        (due, command): (LogTime, S::Command),
+    ) -> Option<(LogTime, ShardCommand<S::Command>)> {
+        self.served()?.contains_all(S::keys(&command)).then(|| (due, ShardCommand::of_timer(command)))
+    }
+}

@@ -1,0 +1,112 @@
+//! The size of a local replica, and a key near its middle. The user's state machine reports both, or the host measures them.
+
+use std::io::{self, Write};
+
+use consensus_api::{Failure, Index, Snapshot, Time};
+use futures::future::Either;
+use node::{Node, ReadLevel};
+
+use crate::error::Error;
+use crate::key::{Key, KeyRange};
+use crate::map::Map;
+use crate::partition::Partition;
+use crate::shard::factory::Disk;
+use crate::shard::usage::Measurement;
+use crate::shard::{Shard, Storage};
+
+/// Size in bytes of the pages in which a state on disk is measured.
+const PAGE_BYTES: usize = 256 << 10;
+/// Number of pages into which the search for a split key divides a state on disk, at least.
+const PAGES_MIN: u64 = 32;
+const LOCAL: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
+
+/// Returns the approximate size of the replica's state in bytes. Needs no leader.
+#[allow(dead_code, reason = "the report is not written yet")]
+pub(crate) async fn size_bytes<S: Partition>(replica: &Node<Shard<S>>, now: Time) -> Result<u64, Error> {
+    let read = move |shard: &Shard<S>| {
+        if let Some(bytes) = shard.state.size_bytes().or_else(|| shard.usage.cached_bytes(now)) {
+            return Either::Left(Ok(bytes));
+        }
+        let (usage, totals) = (shard.usage.clone(), shard.usage.totals());
+        // The result is cached even if the caller has timed out, so that its next call succeeds.
+        let cache = move |bytes: &u64| usage.cache(Measurement { bytes: *bytes, time: now, totals });
+        if let Storage::Disk(view) = &shard.storage {
+            return Either::Left(bytes_on_disk(shard, view.disk()).inspect(cache));
+        }
+        let snapshot = shard.state.snapshot_at(shard.version);
+        Either::Right(move || bytes_of(snapshot).inspect(cache))
+    };
+    let measured = match replica.read_at(LOCAL, read).await? {
+        Either::Left(measured) => measured,
+        Either::Right(measure) => replica.run_blocking(measure).await?,
+    };
+    measured.map_err(|failure| Error::unavailable(format!("the size cannot be measured: {failure}")))
+}
+
+/// Returns a key near the middle at which the replica's range can split, or `None` if no such key is known. Needs no leader.
+#[allow(dead_code, reason = "the planner is not written yet")]
+pub(crate) async fn split_key<S: Partition>(replica: &Node<Shard<S>>) -> Result<Option<Key>, Error> {
+    let read = |shard: &Shard<S>| -> Result<_, Failure> {
+        let Some(span) = shard.metadata.served().filter(|span| span.range().is_some()) else {
+            return Ok(None);
+        };
+        let key = match (shard.state.split_key(), &shard.storage) {
+            (None, Storage::Disk(view)) => middle_on_disk(shard, view.disk())?,
+            (key, _) => key,
+        };
+        let key = key.map(|key| Key::from(&key.0[..key.0.len().min(Map::CUT_BYTES_MAX)]));
+        Ok(key.filter(|key| span.cut(key).is_some()))
+    };
+    let key = replica.read_at(LOCAL, read).await?;
+    key.map_err(|failure| Error::unavailable(format!("no split key can be found: {failure}")))
+}
+
+fn bytes_of(snapshot: impl Snapshot) -> Result<u64, Failure> {
+    let mut counter = Counter(0);
+    snapshot.write_to(&mut counter)?;
+    Ok(counter.0)
+}
+
+fn bytes_on_disk<S: Partition>(shard: &Shard<S>, disk: &dyn Disk<S>) -> Result<u64, Failure> {
+    Ok(read_pages(shard, disk, PAGE_BYTES, u64::MAX)?.0)
+}
+
+fn middle_on_disk<S: Partition>(shard: &Shard<S>, disk: &dyn Disk<S>) -> Result<Option<Key>, Failure> {
+    let bytes = bytes_on_disk(shard, disk)?;
+    let page_bytes = (bytes / PAGES_MIN).clamp(1, PAGE_BYTES as u64) as usize;
+    Ok(read_pages(shard, disk, page_bytes, bytes / 2)?.1)
+}
+
+/// Reads pages until they have `bytes_max` bytes. Returns their size, and the last key at which a page began or will begin.
+fn read_pages<S: Partition>(
+    shard: &Shard<S>,
+    disk: &dyn Disk<S>,
+    page_bytes: usize,
+    bytes_max: u64,
+) -> Result<(u64, Option<Key>), Failure> {
+    let Some(span) = shard.span() else { return Ok((0, None)) };
+    let (mut rest, mut bytes, mut boundary) = (span.bounds(), 0, None);
+    while bytes < bytes_max
+        && let Some(page) = disk.page(&shard.state, &rest, page_bytes)?
+    {
+        bytes += page.command.len() as u64;
+        let Some(start) = page.next else { break };
+        boundary = Some(start.clone());
+        rest = KeyRange { start, end: rest.end };
+    }
+    Ok((bytes, boundary))
+}
+
+/// A writer that only counts bytes.
+struct Counter(u64);
+
+impl Write for Counter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0 += bytes.len() as u64;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
