@@ -2,9 +2,11 @@
 
 use std::fmt;
 
+use consensus_api::NodeId;
 use thiserror::Error;
 
 use crate::name::TransactionName;
+use crate::protocol::{HOLDS_MAX, Refusal};
 use crate::time::{ClockAhead, HybridTime};
 
 /// The error of a transaction or a read. Only after [`OutcomeUnknown`](Self::OutcomeUnknown) may the call have changed something.
@@ -89,6 +91,20 @@ pub enum Error {
     /// The partitions of this host were shut down.
     #[error("this host has stopped; it did not happen, use another host")]
     Stopped,
+    /// The closure did not return before [`request_deadline`](crate::TableConfig::request_deadline), and no earlier run had failed.
+    #[error(
+        "the transaction ran for longer than request_deadline; it did not happen, shorten it or raise request_deadline"
+    )]
+    TimedOut,
+    /// The transaction would add data to a partition with a replica on a host that has reached
+    /// [`host_data_bytes_max`](crate::TableConfig::host_data_bytes_max).
+    #[error(
+        "host {host} has reached host_data_bytes_max; it did not happen, delete data, move replicas off that host, or raise the limit"
+    )]
+    Full {
+        /// The full host.
+        host: NodeId,
+    },
 }
 
 impl Error {
@@ -104,6 +120,35 @@ impl Error {
 
     pub(crate) fn unavailable(reason: impl fmt::Display) -> Self {
         Self::Unavailable { reason: reason.to_string() }
+    }
+
+    pub(crate) fn no_map() -> Self {
+        Self::unavailable("the map of partitions is not known yet")
+    }
+
+    pub(crate) fn loading() -> Self {
+        Self::unavailable("a bulk load or a restore is in progress")
+    }
+
+    /// Converts a tablet's rejection of a step with the timestamp `moment`.
+    pub(crate) fn of_refusal(refusal: Refusal, moment: HybridTime) -> Self {
+        let reason = match refusal {
+            Refusal::Collected(oldest) => return Self::Collected { moment, oldest },
+            Refusal::Full(host) => return Self::Full { host },
+            Refusal::Loading => return Self::loading(),
+            Refusal::TooManyHolds => {
+                &format!("a partition has {HOLDS_MAX} history holds; release a hold first")
+            }
+            Refusal::NotEmpty => "the table is not empty; load into an empty table",
+            Refusal::OtherLoad => "another bulk load is in progress; finish or abort that load first",
+            Refusal::NoSuchLoad => {
+                "the bulk load has not begun, or was aborted; begin it, and write all entries again"
+            }
+            Refusal::LoadFinished => {
+                "a partition has finished the bulk load, so it cannot be aborted; finish it"
+            }
+        };
+        Self::Refused { reason: reason.to_owned() }
     }
 
     /// Returns the error for a response whose type does not match the request.

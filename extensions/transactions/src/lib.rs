@@ -41,16 +41,23 @@
 //!   has passed a timestamp can therefore serve reads at that timestamp.
 //! * **A duplicate or late command has no effect.** Ended attempts are recorded. Once a record expires, names of that age are rejected.
 //! * **No transaction waits for a lock while it holds a lock.** There are no deadlocks.
+//! * **A queue only rejects requests.** Transactions take turns on a contended key, but each is validated as if there were no queue.
 //! * **No single clock is trusted.** A timestamp that is too far ahead of log time is rejected, unless another partition has accepted it.
 
+mod access_set;
+mod bulk_load;
 mod config;
 mod coordinator;
 mod error;
+mod hold;
+mod lock_report;
 mod mutation;
 mod name;
 mod protocol;
+mod range;
 mod remote;
 mod route;
+mod scan;
 mod table;
 mod tablet;
 #[cfg(test)]
@@ -59,14 +66,18 @@ pub mod time;
 mod transaction;
 mod view;
 
+pub use bulk_load::BulkLoad;
 pub use config::TableConfig;
 pub use error::Error;
+pub use hold::HistoryHold;
+pub use lock_report::{LockDecision, LockInfo, LockList, LockPlan, PlannedLock};
 pub use name::{ParseNameError, TransactionName};
-pub use protocol::TRANSACTION_BYTES_MAX;
+pub use protocol::{KEY_BYTES_MAX, TRANSACTION_BYTES_MAX, TabletStatus};
+pub use scan::{Entry, Scan};
 pub use table::Table;
 pub use tablet::Tablet;
 pub use time::HybridTime;
-pub use transaction::{KEY_BYTES_MAX, TRANSACTION_KEYS_MAX, Transaction};
+pub use transaction::{TRANSACTION_KEYS_MAX, Transaction};
 pub use view::View;
 
 /// Tests the examples of this crate's page in the manual.

@@ -1,16 +1,14 @@
 //! [`Route`]: the coordinator's interface to the partitions. Tests wrap it to drop, duplicate and delay commands.
 
-use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
-
 use bytes::Bytes;
-use consensus_api::GroupId;
+use consensus_api::{GroupId, NodeId};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use quorate_partitions::{Error, Partitions, Span};
+use quorate_partitions::{Error, KeyRange, Map, MapEntry, Partitions, Span};
 
 use crate::mutation::mutated;
 use crate::protocol::{Answer, Command, Query, Reply};
+use crate::range::SlotKeys;
 use crate::tablet::Tablet;
 
 /// The consistency level of a query. Stronger levels compare greater.
@@ -27,6 +25,9 @@ pub(crate) trait Route: Send + Sync + 'static {
     /// its start, so 2 commands of one attempt may reach the same tablet.
     fn group_of(&self, key: &[u8]) -> Option<GroupId>;
 
+    /// Returns the keys of the group that [`group_of`](Self::group_of) returns.
+    fn span_of(&self, key: &[u8]) -> Option<Span>;
+
     /// Returns a key of each partition that this host leads.
     fn led(&self) -> Vec<Bytes>;
 
@@ -35,32 +36,36 @@ pub(crate) trait Route: Send + Sync + 'static {
         None
     }
 
+    /// Returns this host, and a key of each partition that has a replica on it. Returns `None` in a process without replicas.
+    fn hosted(&self) -> Option<(NodeId, Vec<Bytes>)> {
+        None
+    }
+
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<Reply, Error>>;
 
     fn query(&self, query: Query, freshness: Freshness) -> BoxFuture<'_, Result<Answer, Error>>;
 }
 
+/// Returns the keys of the partition of `key`. The halves of a split count as 2 partitions from its start.
+pub(crate) fn span_in(map: &Map, key: &[u8]) -> Option<Span> {
+    let partition = map.partition_of(key)?;
+    let (Some(split), Span::Range(KeyRange { start, end })) = (&partition.split, partition.span.clone())
+    else {
+        return Some(partition.span.clone());
+    };
+    let at = split.at.clone();
+    Some(Span::Range(if key < at.as_ref() { KeyRange::new(start, at) } else { KeyRange { start: at, end } }))
+}
+
 /// The production [`Route`], through [`Partitions`].
 pub(crate) struct Router {
     partitions: Partitions<Tablet>,
-    /// Cache of a key for each hash partition that this host has led. Finding a key takes about as many hashes as there are partitions.
-    slots: Mutex<BTreeMap<u32, Bytes>>,
+    slot_keys: SlotKeys,
 }
 
 impl Router {
     pub(crate) fn new(partitions: Partitions<Tablet>) -> Self {
-        Self { partitions, slots: Mutex::default() }
-    }
-
-    fn key_in(&self, span: &Span) -> Bytes {
-        match span {
-            Span::Range(range) => Bytes::copy_from_slice(range.start.as_ref()),
-            Span::Slot { index, .. } => {
-                let search = || (0..u32::MAX).map(u32::to_le_bytes).find(|key| span.contains(key));
-                let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
-                slots.entry(*index).or_insert_with(|| search().unwrap_or_default().to_vec().into()).clone()
-            }
-        }
+        Self { partitions, slot_keys: SlotKeys::default() }
     }
 }
 
@@ -72,8 +77,24 @@ impl Route for Router {
         self.partitions.map().partition_of(key).map(|partition| partition.group_after_split(key))
     }
 
+    fn span_of(&self, key: &[u8]) -> Option<Span> {
+        span_in(&self.partitions.map(), key)
+    }
+
     fn led(&self) -> Vec<Bytes> {
-        self.partitions.led().iter().map(|span| self.key_in(span)).collect()
+        self.partitions.led().iter().map(|span| self.slot_keys.key_in(span)).collect()
+    }
+
+    fn hosted(&self) -> Option<(NodeId, Vec<Bytes>)> {
+        let (map, host) = (self.partitions.map(), self.partitions.id());
+        let is_here = |partition: &&MapEntry| {
+            let placement = map.placement(partition.group);
+            placement.is_some_and(|it| it.hosts().contains(&host) || it.leaving().contains(&host))
+        };
+        Some((
+            host,
+            map.partitions().iter().filter(is_here).map(|it| self.slot_keys.key_in(&it.span)).collect(),
+        ))
     }
 
     fn partitions(&self) -> Option<&Partitions<Tablet>> {

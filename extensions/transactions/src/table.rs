@@ -4,31 +4,37 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{Clock, Payload, StartError, Time};
-use quorate_partitions::Partitions;
+use consensus_api::{Clock, GroupId, Payload, StartError, Time};
+use quorate_partitions::{KeyRange, Partitions, Span};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
+use crate::access_set::{AccessSet, Probes, check_key};
+use crate::bulk_load::BulkLoad;
 use crate::config::TableConfig;
-use crate::coordinator::Coordinator;
+use crate::coordinator::{Coordinator, Turns};
 use crate::error::Error;
+use crate::hold::HistoryHold;
+use crate::lock_report::{LockList, LockPlan};
 use crate::mutation::mutated;
 use crate::name::TransactionName;
-use crate::protocol::Commit;
-use crate::route::{Freshness, Route, Router};
+use crate::protocol::{Commit, TabletStatus};
+use crate::route::{Route, Router};
+use crate::scan::Scan;
 use crate::tablet::Tablet;
 use crate::time::HybridTime;
-use crate::transaction::{AccessSet, Transaction, check_key};
+use crate::transaction::Transaction;
 use crate::view::View;
 
 /// A key-value table over many partitions, with serializable transactions. Cheap to clone.
 ///
-/// Keep a `Table` on every host, including hosts that run no transactions. It resolves abandoned locks and collects garbage in the
-/// partitions that its host leads, until the last clone is dropped.
+/// Keep a `Table` on every host, including hosts that run no transactions. It resolves abandoned locks, collects garbage and
+/// enforces the host's memory limits, until the last clone is dropped.
 #[derive(Clone)]
 pub struct Table {
     coordinator: Arc<Coordinator>,
-    /// The flush task and the sweeper. Dropping the set aborts them.
+    runtime: Handle,
+    /// The flush task, the sweeper, and the task that serves the queues of contended keys. Dropping the set aborts them.
     _tasks: Arc<JoinSet<()>>,
 }
 
@@ -65,7 +71,8 @@ impl Table {
         let mut tasks = JoinSet::new();
         tasks.spawn_on(coordinator.clone().run_flush_task(), &runtime);
         tasks.spawn_on(coordinator.clone().sweep(), &runtime);
-        Ok(Self { coordinator, _tasks: Arc::new(tasks) })
+        tasks.spawn_on(coordinator.clone().serve_queues(), &runtime);
+        Ok(Self { coordinator, runtime, _tasks: Arc::new(tasks) })
     }
 
     pub(crate) fn coordinator(&self) -> &Coordinator {
@@ -75,7 +82,8 @@ impl Table {
     /// Runs `work` as a serializable transaction: either all its writes are applied or none. If `work` returns an error, none are.
     ///
     /// `work` runs again after each conflict, and only its last run counts, so it should have no side effects. An earlier run may read an
-    /// inconsistent state; its result is discarded, even if it is an error.
+    /// inconsistent state; its result is discarded, even if it is an error. Transactions that keep conflicting on a key take turns, oldest
+    /// first.
     ///
     /// Dropping the future leaves the outcome unknown, with no name to look it up by: see [`transact_as`](Self::transact_as).
     ///
@@ -153,6 +161,74 @@ impl Table {
         self.coordinator.read_at(timestamp, &checked_keys(keys)?, self.coordinator.deadline()).await
     }
 
+    /// Starts a scan of `range` at a timestamp that includes every commit in the range that was acknowledged before this call, on any host.
+    ///
+    /// The scan must end before the history at its timestamp is collected. For a long scan, use [`hold`](Self::hold).
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] if a partition of the range does not respond.
+    pub async fn scan(&self, range: KeyRange) -> Result<Scan, Error> {
+        let timestamp = self.coordinator.timestamp_of(&range, self.coordinator.deadline()).await?;
+        Ok(self.scan_at(timestamp, range))
+    }
+
+    /// Returns a scan of `range` at `timestamp`. Its pages are read as by [`read_at`](Self::read_at).
+    pub fn scan_at(&self, timestamp: HybridTime, range: KeyRange) -> Scan {
+        Scan::new(self.coordinator.clone(), timestamp, range)
+    }
+
+    /// Chooses a timestamp as [`scan`](Self::scan) does, and keeps `range` readable at that timestamp until the hold is dropped.
+    ///
+    /// # Errors
+    /// As [`scan`](Self::scan); [`Error::Refused`] if a partition already has 16 holds, or a host runs an older version.
+    pub async fn hold(&self, range: KeyRange) -> Result<HistoryHold, Error> {
+        HistoryHold::acquire(&self.coordinator, &self.runtime, range).await
+    }
+
+    /// Returns the handle of the bulk load `id`. The ID must identify the loaded data, because a partition that has finished a load
+    /// ignores later calls with the same ID.
+    pub fn bulk_load(&self, id: u64) -> BulkLoad {
+        BulkLoad::new(self.coordinator.clone(), id)
+    }
+
+    /// Returns the memory and the lock counts of the partition in which `span` begins. The nearest replica responds, even without a leader.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] if no replica responds.
+    pub async fn tablet_status(&self, span: &Span) -> Result<TabletStatus, Error> {
+        Ok(self.coordinator.usage(self.coordinator.key_in(span), self.coordinator.deadline()).await?.status)
+    }
+
+    /// Lists the oldest locks of the table. The list names the partitions that do not respond.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if a host runs an older version.
+    pub async fn locks(&self) -> Result<LockList, Error> {
+        self.coordinator.list_locks().await
+    }
+
+    /// Returns what [`resolve_locks`](Self::resolve_locks) would do with each stuck lock, and which transactions may lose atomicity.
+    /// Changes nothing. `rebuilt` names the groups that were rebuilt from a replica that may have been stale.
+    ///
+    /// Call it before you rebuild a lost partition: once that partition serves again, its undecided transactions are aborted within seconds.
+    ///
+    /// # Errors
+    /// As [`locks`](Self::locks).
+    pub async fn plan_lock_resolution(&self, rebuilt: &[GroupId]) -> Result<LockPlan, Error> {
+        self.coordinator.plan_lock_resolution(rebuilt).await
+    }
+
+    /// Releases the locks of `plan`, and returns their number. Each lock follows the decision of its primary, if any replica has one.
+    ///
+    /// **A lock that is planned as [`Unknown`](crate::LockDecision::Unknown) is otherwise rolled back without a decision.** Its transaction
+    /// may then have taken effect in only some partitions. Resolve such locks only if the primary's quorum is permanently lost.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] if a partition that responded to the plan no longer responds. The other locks are released; plan again.
+    pub async fn resolve_locks(&self, plan: &LockPlan) -> Result<usize, Error> {
+        self.coordinator.resolve_locks(plan).await
+    }
+
     /// Returns this host's hybrid time, which is at least the timestamp of every commit that this table has made or seen. Send it with a
     /// message, and a read at that timestamp includes those commits.
     pub fn now(&self) -> HybridTime {
@@ -172,58 +248,80 @@ impl Table {
         name: Option<&TransactionName>,
         work: impl AsyncFnOnce(&mut Transaction) -> Result<T, E> + Clone,
     ) -> Result<Result<T, E>, Error> {
-        let (deadline, mut tries) = (self.coordinator.deadline(), 0);
+        let (coordinator, deadline) = (&self.coordinator, self.coordinator.deadline());
+        let (mut turns, mut tries, mut earlier_error) = (Turns::default(), 0, None);
         loop {
+            let (deadline_of_run, mut probes) = (turns.extend(deadline), Probes::new());
             let earlier_commit = match name {
-                Some(name) => self.coordinator.find_commit(name, deadline).await,
+                Some(name) => coordinator.find_commit(name, deadline_of_run).await,
                 None => Ok(None),
             };
             let outcome = match earlier_commit {
                 Ok(Some(commit)) => decode_result(commit).map(Ok),
                 Ok(None) => {
-                    // The nearest replica is usually current. After a failure, it may be the lagging replica that caused the failure.
-                    let freshness = if tries == 0 { Freshness::Any } else { Freshness::Linearizable };
-                    let mut transaction = Transaction::new(self.coordinator.clone(), freshness, deadline);
+                    let (inheritance, freshness) = (turns.inheritance(), turns.freshness(tries));
+                    let mut transaction =
+                        Transaction::new(coordinator.clone(), inheritance, freshness, deadline_of_run);
+                    let started = coordinator.monotonic();
                     let result = work.clone()(&mut transaction).await;
-                    self.commit_or_validate(name, transaction, result, deadline).await
+                    turns.record_run_time(coordinator.monotonic().since(started));
+                    let (access_set, failure) = transaction.into_access_set();
+                    probes = access_set.probes();
+                    let result = failure.map_or(Ok(result), Err);
+                    self.commit_or_validate(name, access_set, result, &mut turns, deadline_of_run).await
                 }
                 Err(error) => Err(error),
             };
-            match outcome {
+            let error = match outcome {
                 Ok(result) => return Ok(result),
-                Err(error) => self.coordinator.before_retry(error, &mut tries, deadline).await?,
+                // Without the earlier failure, the closure would have had more time.
+                Err(Error::TimedOut) => return Err(earlier_error.unwrap_or(Error::TimedOut)),
+                Err(error) => error,
+            };
+            earlier_error = Some(error.clone());
+            if error == Error::Conflict {
+                Box::pin(coordinator.after_conflict(&mut turns, &probes, &mut tries, deadline)).await?;
+            } else {
+                turns.release();
+                coordinator.before_retry(error, &mut tries, deadline).await?;
             }
         }
     }
 
-    /// Commits one run of the closure, or validates its reads if there is nothing to commit.
+    /// Commits one run of the closure, or validates its reads if there is nothing to commit. `result` is an error if a read or a write
+    /// of the run has failed.
     async fn commit_or_validate<T: Payload, E>(
         &self,
         name: Option<&TransactionName>,
-        transaction: Transaction,
-        result: Result<T, E>,
+        access_set: AccessSet,
+        result: Result<Result<T, E>, Error>,
+        turns: &mut Turns,
         deadline: Time,
     ) -> Result<Result<T, E>, Error> {
-        let (access_set, failure) = transaction.into_access_set();
         let mut name = name;
         if mutated("table/name-ignored") {
             name = None;
         }
-        let refusal = match (failure, result) {
-            (Some(error @ (Error::TooLarge { .. } | Error::Encoding { .. })), _) => Err(error),
-            (Some(error), _) => return Err(error),
-            (None, Ok(result)) if name.is_some() || access_set.has_writes() => {
+        let refusal = match result {
+            Err(error @ (Error::TooLarge { .. } | Error::Encoding { .. })) => Err(error),
+            Err(error) => return Err(error),
+            Ok(Ok(result)) if name.is_some() || access_set.has_writes() => {
                 match encode_result(&result, &access_set) {
                     Ok(encoded_result) => {
-                        return self.commit(name, access_set, result, encoded_result, deadline).await.map(Ok);
+                        return self
+                            .commit(name, access_set, result, encoded_result, turns, deadline)
+                            .await
+                            .map(Ok);
                     }
                     Err(error) => Err(error),
                 }
             }
-            (None, result) => Ok(result),
+            Ok(result) => Ok(result),
         };
         // The run writes nothing, but it may have read an inconsistent state, or the commit of an earlier call under the same name.
-        self.validate_reads(&access_set, deadline).await?;
+        self.coordinator.await_previous_turns(turns).await;
+        Box::pin(self.coordinator.validate_reads(&access_set, deadline)).await?;
+        turns.release();
         if mutated("table/excess-keeps-name") {
             name = name.filter(|_| refusal.is_ok());
         }
@@ -238,10 +336,16 @@ impl Table {
         access_set: AccessSet,
         result: T,
         encoded_result: Bytes,
+        turns: &mut Turns,
         deadline: Time,
     ) -> Result<T, Error> {
-        let name = given.cloned().unwrap_or_else(|| self.coordinator.name(access_set.first_key()));
-        match self.coordinator.commit(name, access_set.accesses, encoded_result.clone(), deadline).await {
+        if self.coordinator.monotonic() >= deadline {
+            return Err(Error::TimedOut);
+        }
+        self.coordinator.check_queues(turns, &access_set.accesses)?;
+        let primary = || turns.first_key().unwrap_or_else(|| access_set.first_key());
+        let name = given.cloned().unwrap_or_else(|| self.coordinator.name(primary()));
+        match self.coordinator.commit(name, access_set, encoded_result.clone(), turns, deadline).await {
             Ok(commit) if commit.encoded_result == encoded_result => Ok(result),
             Ok(commit) => decode_result(commit),
             // This host's clock was behind. The response has advanced the clock, and the retry gets a new name.
@@ -258,27 +362,13 @@ impl Table {
             Err(error) => Err(error),
         }
     }
-
-    /// Checks that the reads of a run without writes match a current, consistent snapshot.
-    async fn validate_reads(&self, access_set: &AccessSet, deadline: Time) -> Result<(), Error> {
-        let reads = || access_set.accesses.iter().filter_map(|access| Some((&access.key, access.read?)));
-        let mut keys: Vec<Bytes> = reads().map(|(key, _)| key.clone()).collect();
-        if mutated("table/refusal-unconfirmed") {
-            keys.clear();
-        }
-        if keys.is_empty() {
-            return Ok(());
-        }
-        let view = self.coordinator.read(&keys, deadline).await?;
-        if reads().all(|(key, time)| view.has_version(key, time)) { Ok(()) } else { Err(Error::Conflict) }
-    }
 }
 
 /// Encodes the result for the primary's commit record, and checks the size limit.
 fn encode_result(result: &impl Payload, access_set: &AccessSet) -> Result<Bytes, Error> {
     let mut encoded_result = BytesMut::new();
     result.encode(&mut encoded_result).map_err(Error::of_result)?;
-    access_set.check_size_with(&encoded_result)?;
+    access_set.check_size_with(encoded_result.len())?;
     Ok(encoded_result.into())
 }
 

@@ -1,56 +1,64 @@
 //! [`Transaction`]: the reads and buffered writes of a closure before the commit.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use consensus_api::{Payload, Time};
+use quorate_partitions::{Key, KeyRange};
 use smallvec::SmallVec;
 
-use crate::coordinator::Coordinator;
+use crate::access_set::{AccessSet, check_key, check_limit};
+use crate::coordinator::{Coordinator, Inheritance};
 use crate::error::Error;
-use crate::protocol::{Access, TRANSACTION_BYTES_MAX, Write};
+use crate::protocol::{Access, Row, Version, Write};
+use crate::range::{Cursor, shorten_bounds, successor};
 use crate::route::Freshness;
+use crate::scan::Entry;
 use crate::view::decode;
 
-/// Maximum number of keys that one transaction reads or writes.
+/// Maximum number of keys that one transaction reads or writes, including the keys that its scans return.
 pub const TRANSACTION_KEYS_MAX: usize = 4096;
-/// Maximum length of a key, in bytes. Every lock holds a copy of its transaction's primary key.
-pub const KEY_BYTES_MAX: usize = 1024;
+/// Maximum number of scans in one transaction.
+const SCANS_MAX: usize = 64;
+/// Maximum number of partitions that the scans of one transaction cover. A partition counts once for each scan.
+const SCANNED_PARTS_MAX: usize = 4096;
+/// Maximum bytes of the values that one scan in a transaction reads.
+const SCAN_BYTES_MAX: usize = 16 << 20;
 
 /// One run of a transaction's closure. It buffers the writes and records the reads; nothing is locked before the commit.
 pub struct Transaction {
     coordinator: Arc<Coordinator>,
+    inheritance: Inheritance,
     freshness: Freshness,
     deadline: Time,
-    /// The accesses, in the order in which their keys were first used.
-    accesses: Vec<Access>,
-    /// The positions in `accesses`, sorted by key.
+    set: AccessSet,
+    /// The positions in `set.accesses`, sorted by key.
     index: SmallVec<[usize; 4]>,
     /// The values that were read, by position.
-    values: Vec<Option<Bytes>>,
-    bytes: usize,
+    values: SmallVec<[Option<Write>; 2]>,
+    scanned_parts: usize,
     /// The first failed read or write. The run cannot commit then, even if the closure ignores the error.
     failure: Option<Error>,
 }
 
-/// The read set and write set of one run of the closure.
-pub(crate) struct AccessSet {
-    /// The accesses, in the order in which their keys were first used.
-    pub(crate) accesses: Vec<Access>,
-    bytes: usize,
-}
-
 impl Transaction {
-    pub(crate) const fn new(coordinator: Arc<Coordinator>, freshness: Freshness, deadline: Time) -> Self {
+    pub(crate) fn new(
+        coordinator: Arc<Coordinator>,
+        inheritance: Inheritance,
+        freshness: Freshness,
+        deadline: Time,
+    ) -> Self {
         Self {
             coordinator,
+            inheritance,
             freshness,
             deadline,
-            accesses: Vec::new(),
-            index: SmallVec::new_const(),
-            values: Vec::new(),
-            bytes: 0,
+            set: AccessSet::default(),
+            index: SmallVec::new(),
+            values: SmallVec::new(),
+            scanned_parts: 0,
             failure: None,
         }
     }
@@ -63,6 +71,19 @@ impl Transaction {
         let key = Bytes::copy_from_slice(key.as_ref());
         let value = self.value_of(&key).await;
         decode(&key, self.record_failure(value)?)
+    }
+
+    /// Returns the first `limit` entries of `range`, sorted by key, including this transaction's own writes.
+    ///
+    /// The transaction conflicts with any other that changes, deletes or inserts a key in the scanned range, so there are no phantoms. If
+    /// `limit` is reached, the scanned range ends with the last returned key. With hash partitions, a scan involves all partitions.
+    ///
+    /// # Errors
+    /// [`Error::TooLarge`] above [`TRANSACTION_KEYS_MAX`] keys, 16 MiB of values in a scan, 64 scans, or 4,096 partitions in all scans. After
+    /// any error this run of the closure cannot commit: return the error.
+    pub async fn scan(&mut self, range: KeyRange, limit: usize) -> Result<Vec<Entry>, Error> {
+        let entries = self.entries_of(shorten_bounds(range), limit).await;
+        self.record_failure(entries)
     }
 
     /// Sets `key` to `value` when the transaction commits.
@@ -88,85 +109,134 @@ impl Transaction {
         result.inspect_err(|error| _ = self.failure.get_or_insert_with(|| error.clone()))
     }
 
+    fn check_deadline(&self) -> Result<(), Error> {
+        if self.coordinator.monotonic() < self.deadline { Ok(()) } else { Err(Error::TimedOut) }
+    }
+
+    /// Returns the value that this run has written or read at a position.
+    fn known_value(&self, position: usize) -> Option<&Write> {
+        self.set.accesses[position].write.as_ref().or_else(|| self.values[position].as_ref())
+    }
+
     async fn value_of(&mut self, key: &Bytes) -> Result<Option<Bytes>, Error> {
         let position = self.find_or_add_access(key)?;
-        match &self.accesses[position] {
-            Access { write: Some(Write(value)), .. } => return Ok(value.clone()),
-            Access { read: Some(_), .. } => return Ok(self.values[position].clone()),
-            _ => {}
+        if let Some(Write(value)) = self.known_value(position) {
+            return Ok(value.clone());
         }
-        let version = self.coordinator.read_newest(key, self.freshness, self.deadline).await?;
-        self.accesses[position].read = Some(version.time);
-        self.values.resize(self.accesses.len(), None);
-        self.values[position].clone_from(&version.value);
+        if let Some(Write(value)) = self.inheritance.value(key) {
+            self.set.inherited.push((key.clone(), value.clone()));
+            self.values[position] = Some(Write(value.clone()));
+            return Ok(value.clone());
+        }
+        let version = self.read(key).await?;
+        self.record_read(position, version.clone());
         Ok(version.value)
+    }
+
+    async fn read(&self, key: &Bytes) -> Result<Version, Error> {
+        self.check_deadline()?;
+        self.coordinator.read_in_turn(key, &self.inheritance, self.freshness, self.deadline).await
+    }
+
+    /// Records the version of a key, unless the key was read before.
+    fn record_read(&mut self, position: usize, Version { time, value }: Version) {
+        if self.values[position].is_none() {
+            self.set.accesses[position].read = Some(time);
+            self.values[position] = Some(Write(value));
+        }
+    }
+
+    async fn entries_of(&mut self, mut range: KeyRange, limit: usize) -> Result<Vec<Entry>, Error> {
+        if range.is_empty() || limit == 0 {
+            return Ok(Vec::new());
+        }
+        check_limit(self.set.ranges.len() + 1, SCANS_MAX, "scans")?;
+        // The result begins with the values that this run knows. `stored` has the table's keys, also those that the run has overwritten.
+        let known = self.set.accesses.iter().enumerate().filter(|(_, access)| range.contains(&access.key));
+        let mut result: BTreeMap<Bytes, Bytes> = known
+            .filter_map(|(at, access)| Some((access.key.clone(), self.known_value(at)?.0.clone()?)))
+            .collect();
+        let (mut stored, mut cursor) = (BTreeMap::<Bytes, Version>::new(), Cursor::new(range.clone()));
+        loop {
+            // Each hash partition may have lower keys than the previous partitions, so the end of the range moves down repeatedly.
+            if let Some(end) = result.keys().nth(limit - 1).map(|last| successor(last)) {
+                result.split_off(&end);
+                stored.split_off(&end);
+                cursor.end_at(Key(end.clone()));
+                range.end = Some(Key(end));
+            }
+            check_limit(stored.len(), TRANSACTION_KEYS_MAX, "keys")?;
+            check_limit(result.values().map(Bytes::len).sum(), SCAN_BYTES_MAX, "bytes of values in a scan")?;
+            self.check_deadline()?;
+            let rows =
+                self.coordinator.scan_newest(&mut cursor, limit, self.freshness, self.deadline).await?;
+            let Some(rows) = rows else { break };
+            for Row { key, version, intent } in rows {
+                let version = if intent.is_some() { self.read(&key).await? } else { version };
+                let Some(value) = version.value.clone() else { continue };
+                if self.position_of(&key).ok().and_then(|position| self.known_value(position)).is_none() {
+                    result.insert(key.clone(), value);
+                }
+                stored.insert(key, version);
+            }
+        }
+        self.record_scan(range, stored)?;
+        Ok(result.into_iter().map(|(key, value)| Entry::new(key, value)).collect())
+    }
+
+    /// Records a scanned range, and a read of each key that exists in it.
+    fn record_scan(&mut self, range: KeyRange, stored: BTreeMap<Bytes, Version>) -> Result<(), Error> {
+        for (key, version) in stored {
+            let position = self.find_or_add_access(&key)?;
+            self.record_read(position, version);
+        }
+        self.scanned_parts += self.coordinator.parts(&range)?.len();
+        check_limit(self.scanned_parts, SCANNED_PARTS_MAX, "partitions in its scans")?;
+        self.set.bytes += range.start.0.len() + range.end.as_ref().map_or(0, |end| end.0.len());
+        self.set.ranges.push(range);
+        self.set.check_size_with(0)
     }
 
     fn write(&mut self, key: &[u8], value: Option<Bytes>) -> Result<(), Error> {
         let added = value.as_ref().map_or(0, Bytes::len);
         let position = self.find_or_add_access(key)?;
-        let replaced = self.accesses[position].write.replace(Write(value));
-        self.bytes = self.bytes + added - replaced.and_then(|write| write.0).map_or(0, |value| value.len());
-        check_bytes(self.bytes)
+        let replaced = self.set.accesses[position].write.replace(Write(value));
+        self.set.bytes =
+            self.set.bytes + added - replaced.and_then(|write| write.0).map_or(0, |value| value.len());
+        self.set.check_size_with(0)
+    }
+
+    /// Returns the position of the key's access, or else the rank at which to insert it into the index.
+    fn position_of(&self, key: &[u8]) -> Result<usize, usize> {
+        let rank = self.index.binary_search_by_key(&key, |position| &self.set.accesses[*position].key)?;
+        Ok(self.index[rank])
     }
 
     /// Returns the position of the key's access, and adds an access if there is none.
     fn find_or_add_access(&mut self, key: &[u8]) -> Result<usize, Error> {
-        let rank = match self.index.binary_search_by_key(&key, |position| &self.accesses[*position].key) {
-            Ok(rank) => return Ok(self.index[rank]),
+        let rank = match self.position_of(key) {
+            Ok(position) => return Ok(position),
             Err(rank) => rank,
         };
         check_key(key)?;
-        let position = self.accesses.len();
-        if position >= TRANSACTION_KEYS_MAX {
-            return Err(Error::TooLarge { max: TRANSACTION_KEYS_MAX, unit: "keys" });
-        }
-        self.bytes += key.len();
-        check_bytes(self.bytes)?;
+        let position = self.set.accesses.len();
+        check_limit(position + 1, TRANSACTION_KEYS_MAX, "keys")?;
+        self.set.bytes += key.len();
+        self.set.check_size_with(0)?;
         self.index.insert(rank, position);
-        self.accesses.push(Access { key: Bytes::copy_from_slice(key), read: None, write: None });
+        self.set.accesses.push(Access { key: Bytes::copy_from_slice(key), read: None, write: None });
+        self.values.push(None);
         Ok(position)
     }
 
     /// Returns the accesses, and the first failed read or write.
     pub(crate) fn into_access_set(self) -> (AccessSet, Option<Error>) {
-        (AccessSet { accesses: self.accesses, bytes: self.bytes }, self.failure)
-    }
-}
-
-impl AccessSet {
-    pub(crate) fn first_key(&self) -> Bytes {
-        self.accesses.first().map(|access| access.key.clone()).unwrap_or_default()
-    }
-
-    pub(crate) fn has_writes(&self) -> bool {
-        self.accesses.iter().any(|access| access.write.is_some())
-    }
-
-    /// Checks that the transaction stays within its size limit when the encoded result is added.
-    pub(crate) fn check_size_with(&self, encoded_result: &[u8]) -> Result<(), Error> {
-        check_bytes(self.bytes + encoded_result.len())
-    }
-}
-
-pub(crate) fn check_key(key: &[u8]) -> Result<(), Error> {
-    if key.len() > KEY_BYTES_MAX {
-        Err(Error::TooLarge { max: KEY_BYTES_MAX, unit: "bytes in a key" })
-    } else {
-        Ok(())
-    }
-}
-
-fn check_bytes(bytes: usize) -> Result<(), Error> {
-    if bytes > TRANSACTION_BYTES_MAX {
-        Err(Error::TooLarge { max: TRANSACTION_BYTES_MAX, unit: "bytes" })
-    } else {
-        Ok(())
+        (self.set, self.failure)
     }
 }
 
 impl fmt::Debug for Transaction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(self.accesses.iter().map(|access| &access.key)).finish()
+        f.debug_set().entries(self.set.accesses.iter().map(|access| &access.key)).finish()
     }
 }

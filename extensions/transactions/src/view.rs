@@ -42,9 +42,8 @@ impl View {
         decode(key, self.versions.get(key).ok_or_else(unread)?.value.clone())
     }
 
-    /// Returns true if the snapshot's version of `key` has the timestamp `time`.
-    pub(crate) fn has_version(&self, key: &[u8], time: HybridTime) -> bool {
-        self.versions.get(key).is_some_and(|version| version.time == time)
+    pub(crate) fn into_versions(self) -> BTreeMap<Bytes, Version> {
+        self.versions
     }
 }
 

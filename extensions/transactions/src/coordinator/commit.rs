@@ -3,17 +3,66 @@
 //! All partitions except the primary prepare in parallel. Then a single entry in the primary's log validates and writes the primary's
 //! keys, and records the decision. The primary therefore takes no locks, and a single-partition transaction is that entry alone.
 
+use std::future::poll_fn;
+use std::pin::pin;
+
 use bytes::Bytes;
 use consensus_api::Time;
+use futures::channel::oneshot;
 use futures::future::join_all;
+use quorate_partitions::KeyRange;
 
-use crate::coordinator::{ByGroup, Coordinator, locked};
+use crate::access_set::AccessSet;
+use crate::coordinator::key_queue::{PendingCommit, Signal};
+use crate::coordinator::turns::Pipeline;
+use crate::coordinator::{ByGroup, Coordinator, Turns, entry};
 use crate::error::Error;
 use crate::mutation::mutated;
 use crate::name::{Attempt, TransactionName};
-use crate::protocol::{Access, Commit, HeldKey, Keys, Reply, Step, Verdict};
+use crate::protocol::{Access, Commit, Conditions, HeldKey, Keys, Reply, Step, Verdict};
 use crate::route::Freshness;
 use crate::time::HybridTime;
+
+/// The accesses and conditions of an attempt that one partition validates. Without conditions, the steps of version 0 suffice.
+#[derive(Default)]
+struct Share {
+    accesses: Vec<Access>,
+    conditions: Conditions,
+}
+
+impl Share {
+    fn new(accesses: Vec<Access>, inherited: &[(Bytes, Option<Bytes>)], turns: &Turns) -> Self {
+        let has = |key: &Bytes| accesses.iter().any(|access| access.key == key);
+        let values = inherited.iter().filter(|(key, _)| has(key)).cloned().collect();
+        let tickets = turns.tickets().filter(|ticket| has(&ticket.key)).cloned().collect();
+        Self { accesses, conditions: Conditions { ranges: Vec::new(), values, tickets } }
+    }
+
+    fn into_prepare(self, attempt: Attempt, after: HybridTime) -> Step {
+        let Self { accesses, conditions } = self;
+        if conditions.is_empty() {
+            return Step::Prepare { attempt, after, accesses };
+        }
+        Step::PrepareIf { attempt, after, accesses, conditions: Box::new(conditions) }
+    }
+
+    fn into_commit(self, attempt: Attempt, after: HybridTime, locked: Locked, encoded_result: Bytes) -> Step {
+        let (Self { accesses, conditions }, Locked { keys: prepared, ranges: prepared_ranges }) =
+            (self, locked);
+        if conditions.is_empty() && prepared_ranges.is_empty() {
+            return Step::Commit { attempt, after, accesses, prepared, encoded_result };
+        }
+        let conditions = Box::new(conditions);
+        Step::CommitIf { attempt, after, accesses, prepared, encoded_result, conditions, prepared_ranges }
+    }
+}
+
+/// The keys and ranges that the secondaries of an attempt lock.
+#[derive(Clone)]
+struct Locked {
+    keys: Keys,
+    ranges: Vec<KeyRange>,
+}
 
 /// The reason why an attempt did not commit.
 enum AttemptFailure {
@@ -33,37 +82,47 @@ impl Coordinator {
     pub(crate) async fn commit(
         &self,
         name: TransactionName,
-        mut accesses: Vec<Access>,
+        access_set: AccessSet,
         encoded_result: Bytes,
+        turns: &mut Turns,
         deadline: Time,
     ) -> Result<Commit, Error> {
-        let attempt = Attempt { name, number: locked(&self.prng).roll() };
+        let attempt = Attempt { name, number: self.roll() };
         let after = self.now().max(self.time_upper_bound()?.unwrap_or_default());
-        let secondaries = self.take_secondaries(&mut accesses, &attempt.name.primary)?;
-        let prepared: Keys =
-            secondaries.iter().flat_map(|(_, accesses)| accesses).map(|access| access.key.clone()).collect();
-
-        let decided = match self.prepare_all(&attempt, after, secondaries, deadline).await {
-            Ok(after) => {
-                let (sent, prepared) = (attempt.clone(), prepared.clone());
-                self.decide(
-                    &attempt,
-                    Step::Commit { attempt: sent, after, accesses, prepared, encoded_result },
-                    deadline,
-                )
-                .await
+        let mut pipeline = turns.begin_commit(&access_set.accesses);
+        let (primary, secondaries, locked) = self.divide(access_set, &attempt.name.primary, turns)?;
+        if let Some(pipeline) = &pipeline {
+            // A secondary locks its keys until the decision, so only commits in the primary can follow each other without waiting.
+            if turns.is_exclusive() || primary.conditions.tickets.len() < turns.tickets().count() {
+                self.await_predecessors(pipeline, |commit| &commit.committed).await?;
+            } else {
+                turns.hand_off(pipeline);
             }
-            Err(failure) => Err(failure),
+        }
+
+        let decided = async {
+            let after = self.prepare_all(&attempt, after, secondaries, deadline).await?;
+            if let Some(pipeline) = &pipeline {
+                self.await_predecessors(pipeline, |commit| &commit.sent).await?;
+            }
+            let commit = primary.into_commit(attempt.clone(), after, locked.clone(), encoded_result);
+            self.decide(&attempt, commit, pipeline.as_mut().and_then(|it| it.sent.take()), deadline).await
         };
+        let decided: Result<Commit, AttemptFailure> = decided.await;
 
         match &decided {
             Ok(commit) if commit.number == attempt.number => {
-                self.finish_commit(&attempt, prepared, commit.time);
+                self.finish_commit(&attempt, locked.keys, &locked.ranges, commit.time);
+                if let Some(pipeline) = pipeline.take() {
+                    turns.hand_off(&pipeline);
+                    let _ = pipeline.committed.send(());
+                }
             }
             // The locks stay. A request that finds them asks the primary for the outcome.
             Err(AttemptFailure::Failed(Error::OutcomeUnknown { .. })) => {}
-            _ => self.finish_abort(&attempt, prepared),
+            _ => self.finish_abort(&attempt, locked.keys, &locked.ranges),
         }
+        drop(pipeline);
         match decided {
             Ok(commit) => self.acknowledge(&attempt.name, commit, deadline).await,
             Err(AttemptFailure::Failed(error)) => Err(error),
@@ -72,6 +131,51 @@ impl Coordinator {
                 self.resolve_and_release(held_key, deadline).await.and(Err(Error::Conflict))
             }
         }
+    }
+
+    /// Waits for an event of each commit from which the transaction has inherited a value. Fails if any of these commits has failed.
+    async fn await_predecessors(
+        &self,
+        pipeline: &Pipeline,
+        event: fn(&PendingCommit) -> &Signal,
+    ) -> Result<(), Error> {
+        for commit in &pipeline.predecessors {
+            if !self.await_signal(event(commit)).await {
+                return Err(Error::Conflict);
+            }
+        }
+        Ok(())
+    }
+
+    /// Divides a transaction between its primary and its secondaries.
+    fn divide(
+        &self,
+        access_set: AccessSet,
+        primary_key: &Bytes,
+        turns: &Turns,
+    ) -> Result<(Share, ByGroup<Share>, Locked), Error> {
+        let AccessSet { mut accesses, ranges, inherited, .. } = access_set;
+        let others = self.take_secondaries(&mut accesses, primary_key)?;
+        let keys =
+            others.iter().flat_map(|(_, accesses)| accesses).map(|access| access.key.clone()).collect();
+        let share = |accesses| Share::new(accesses, &inherited, turns);
+        let mut secondaries: ByGroup<Share> =
+            others.into_iter().map(|(group, it)| (group, share(it))).collect();
+        let (mut primary, mut locked) = (share(accesses), Locked { keys, ranges: Vec::new() });
+        for range in ranges {
+            let mut is_locked = false;
+            for part in self.parts(&range)? {
+                let group = self.group_of(&part.key())?;
+                if group == self.group_of(primary_key)? {
+                    primary.conditions.ranges.push(part);
+                } else {
+                    entry(&mut secondaries, group).conditions.ranges.push(part);
+                    is_locked = true;
+                }
+            }
+            locked.ranges.extend(is_locked.then_some(range));
+        }
+        Ok((primary, secondaries, locked))
     }
 
     /// Removes and returns the accesses outside the primary partition.
@@ -94,10 +198,10 @@ impl Coordinator {
         &self,
         attempt: &Attempt,
         after: HybridTime,
-        mut secondaries: ByGroup<Vec<Access>>,
+        mut secondaries: ByGroup<Share>,
         deadline: Time,
     ) -> Result<HybridTime, AttemptFailure> {
-        let vote = |(_, accesses)| self.prepare(attempt, after, accesses, deadline);
+        let vote = |(_, share)| self.prepare(attempt, after, share, deadline);
         match secondaries.len() {
             0 => Ok(after),
             // The most common case avoids the allocations of `join_all`.
@@ -113,24 +217,32 @@ impl Coordinator {
         &self,
         attempt: &Attempt,
         after: HybridTime,
-        accesses: Vec<Access>,
+        share: Share,
         deadline: Time,
     ) -> Result<HybridTime, AttemptFailure> {
-        let step = Step::Prepare { attempt: attempt.clone(), after, accesses };
+        let step = share.into_prepare(attempt.clone(), after);
         match self.send(step, deadline).await.map_err(Error::of_route)? {
             Reply::Prepared(time) => Ok(time),
             refusal => Err(self.failure_of(&attempt.name, refusal)),
         }
     }
 
+    /// Sends the commit to the primary. `sent` is notified once the commit is submitted, so that the next commit reaches the log after it.
     async fn decide(
         &self,
         attempt: &Attempt,
         commit: Step,
+        mut sent: Option<oneshot::Sender<()>>,
         deadline: Time,
     ) -> Result<Commit, AttemptFailure> {
         let unknown = || Error::OutcomeUnknown { name: attempt.name.clone() };
-        let reply = match self.send(commit, deadline).await {
+        let mut sending = pin!(self.send(commit, deadline));
+        let reply = poll_fn(|cx| {
+            let polled = sending.as_mut().poll(cx);
+            sent.take().into_iter().for_each(|sent| _ = sent.send(()));
+            polled
+        });
+        let reply = match reply.await {
             Ok(reply) => reply,
             Err(error) if !error.may_have_happened() => return Err(Error::of_route(error).into()),
             Err(error) => {
@@ -159,7 +271,8 @@ impl Coordinator {
             Reply::Decided(Verdict::Withdrawn) => Error::Withdrawn { name: name.clone() },
             Reply::Decided(Verdict::Forgotten { .. }) => Error::Forgotten { name: name.clone() },
             Reply::ClockAhead(refused) => self.clock_error(refused),
-            Reply::Done | Reply::Prepared(_) => Error::unexpected(),
+            Reply::Refused(refusal) => Error::of_refusal(refusal, name.created_at),
+            Reply::Done | Reply::Prepared(_) | Reply::Queued(_) => Error::unexpected(),
         })
     }
 

@@ -74,7 +74,7 @@ impl Coordinator {
                 if let Some(time) = verdict.time_of(&held_key.holder) {
                     return Ok(LockOutcome::Committed(time));
                 }
-                self.finish_abort(&held_key.holder, [held_key.key.clone()].into());
+                self.finish_abort(&held_key.holder, [held_key.key.clone()].into(), &[]);
                 // A holder whose outcome has expired may have committed, if its lock was read from a lagging replica.
                 if !matches!(verdict, Verdict::Forgotten { .. }) {
                     return Ok(LockOutcome::Aborted);

@@ -1,27 +1,37 @@
 //! [`Coordinator`]: a host's side of the transaction protocol. No other host needs its state, so its crash blocks no transaction.
 
 mod commit;
+mod jobs;
+mod key_queue;
+mod loading;
+mod lock_recovery;
 mod lock_resolution;
+mod maintenance;
 mod outbox;
 mod reading;
+mod scanning;
 mod sweeper;
 mod timing;
+mod turns;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{Clock, GroupId, Prng, Time};
-use quorate_partitions::Error as RouteError;
+use quorate_partitions::{Error as RouteError, Span};
 use smallvec::SmallVec;
 
+use self::key_queue::KeyQueues;
 use self::outbox::Outbox;
 use self::timing::Timing;
+pub(crate) use self::turns::{Inheritance, Turns};
 use crate::config::TableConfig;
 use crate::error::Error;
 use crate::mutation::mutated;
 use crate::name::TransactionName;
-use crate::protocol::{Answer, Command, Query, Reply, Step, Verdict};
+use crate::protocol::{Answer, Command, Limits, Query, Reply, Step, Verdict};
+use crate::range::SlotKeys;
 use crate::route::{Freshness, Route};
 use crate::time::{sleep_until, within};
 
@@ -32,7 +42,16 @@ const BACKOFF_MAX: Duration = Duration::from_millis(128);
 /// One list for each partition, sorted by group.
 type ByGroup<L> = SmallVec<[(GroupId, L); 2]>;
 
-/// The driver of one host's transactions and reads, shared with its flush task and sweeper.
+/// Returns the list of `group`, and inserts an empty list if there is none.
+fn entry<L: Default>(groups: &mut ByGroup<L>, group: GroupId) -> &mut L {
+    let at = groups.binary_search_by_key(&group, |(group, _)| *group).unwrap_or_else(|at| {
+        groups.insert(at, (group, L::default()));
+        at
+    });
+    &mut groups[at].1
+}
+
+/// The driver of one host's transactions and reads, shared with its background tasks.
 pub(crate) struct Coordinator {
     route: Box<dyn Route>,
     clock: Arc<dyn Clock>,
@@ -40,6 +59,8 @@ pub(crate) struct Coordinator {
     timing: Mutex<Timing>,
     prng: Mutex<Prng>,
     outbox: Outbox,
+    queues: KeyQueues,
+    slot_keys: SlotKeys,
 }
 
 /// Locks a mutex and ignores poisoning: the data behind this module's mutexes is consistent after every statement.
@@ -51,7 +72,8 @@ impl Coordinator {
     pub(crate) fn new(route: Box<dyn Route>, clock: Arc<dyn Clock>, config: TableConfig, seed: u64) -> Self {
         let prng = Mutex::new(Prng(seed));
         let timing = Mutex::new(Timing::new(clock.wall(), clock.now()));
-        Self { route, clock, config, timing, prng, outbox: Outbox::default() }
+        let (outbox, queues, slot_keys) = Default::default();
+        Self { route, clock, config, timing, prng, outbox, queues, slot_keys }
     }
 
     pub(crate) fn route(&self) -> &dyn Route {
@@ -66,12 +88,32 @@ impl Coordinator {
         self.clock.now() + self.config.request_deadline
     }
 
+    /// Returns the earliest timeout of a request that is sent now. It may be after the caller's deadline: a request that is cut
+    /// off at the caller's deadline would make a healthy partition look unavailable, or leave the outcome of a commit unknown.
+    fn short_deadline(&self) -> Time {
+        self.clock.now() + self.config.lock_timeout
+    }
+
+    /// Returns the time on the monotonic clock.
+    pub(crate) fn monotonic(&self) -> Time {
+        self.clock.now()
+    }
+
+    /// Returns a random number.
+    pub(crate) fn roll(&self) -> u64 {
+        locked(&self.prng).roll()
+    }
+
     pub(crate) fn name(&self, primary: Bytes) -> TransactionName {
-        TransactionName { created_at: self.now(), nonce: locked(&self.prng).roll(), primary }
+        TransactionName { created_at: self.now(), nonce: self.roll(), primary }
     }
 
     fn group_of(&self, key: &[u8]) -> Result<GroupId, Error> {
-        self.route.group_of(key).ok_or_else(|| Error::unavailable("the map of partitions is not known yet"))
+        self.route.group_of(key).ok_or_else(Error::no_map)
+    }
+
+    pub(crate) fn key_in(&self, span: &Span) -> Bytes {
+        self.slot_keys.key_in(span)
     }
 
     /// Returns the items in one list for each partition, sorted by group.
@@ -83,11 +125,7 @@ impl Coordinator {
         let mut groups = ByGroup::<L>::new();
         for item in items {
             let group = self.group_of(key(&item))?;
-            let at = groups.binary_search_by_key(&group, |(group, _)| *group).unwrap_or_else(|at| {
-                groups.insert(at, (group, L::default()));
-                at
-            });
-            groups[at].1.extend([item]);
+            entry(&mut groups, group).extend([item]);
         }
         Ok(groups)
     }
@@ -111,10 +149,7 @@ impl Coordinator {
             resolutions: batch.resolutions,
             step,
         };
-        let timeout_error =
-            || RouteError::OutcomeUnknown { reason: "the partition did not respond in time".into() };
-        let reply =
-            within(&*self.clock, deadline, self.route.propose(command)).await.ok_or_else(timeout_error)??;
+        let reply = self.propose(command, deadline).await?;
         batch.settlements.iter().for_each(|settlement| self.count_finished(settlement));
         match &reply {
             Reply::Prepared(time) => self.observe_time(*time),
@@ -122,6 +157,30 @@ impl Coordinator {
             _ => {}
         }
         Ok(reply)
+    }
+
+    async fn propose(&self, command: Command, deadline: Time) -> Result<Reply, RouteError> {
+        let timeout_error =
+            || RouteError::OutcomeUnknown { reason: "the partition did not respond in time".into() };
+        let deadline = deadline.max(self.short_deadline());
+        within(&*self.clock, deadline, self.route.propose(command)).await.ok_or_else(timeout_error)?
+    }
+
+    /// Proposes an idempotent step whose response is [`Reply::Done`].
+    async fn execute(&self, step: Step, deadline: Time) -> Result<(), Error> {
+        let limits = self.limits_for(&step, &[]);
+        self.execute_with(step, limits, deadline).await
+    }
+
+    async fn execute_with(&self, step: Step, limits: Limits, deadline: Time) -> Result<(), Error> {
+        let timestamp = step.time();
+        let command = Command { limits, resolutions: Vec::new(), step };
+        match self.propose(command, deadline).await.map_err(Error::of_route)? {
+            Reply::Done => Ok(()),
+            Reply::ClockAhead(refused) => Err(self.clock_error(refused)),
+            Reply::Refused(refusal) => Err(Error::of_refusal(refusal, timestamp)),
+            _ => Err(Error::unexpected()),
+        }
     }
 
     fn observe_verdict(&self, verdict: &Verdict) {
@@ -136,12 +195,15 @@ impl Coordinator {
     }
 
     async fn query(&self, query: Query, freshness: Freshness, deadline: Time) -> Result<Answer, Error> {
+        let deadline = deadline.max(self.short_deadline());
         let response = within(&*self.clock, deadline, self.route.query(query, freshness)).await;
         let response = response
             .ok_or_else(|| Error::unavailable("the partition did not respond in time"))?
             .map_err(Error::of_route)?;
         match &response {
             Answer::Rows { closed, .. } => self.observe_time(*closed),
+            Answer::Page(page) => self.observe_time(page.closed),
+            Answer::Loading => return Err(Error::loading()),
             Answer::Verdict(Some(verdict)) => self.observe_verdict(verdict),
             _ => {}
         }
@@ -179,7 +241,7 @@ impl Coordinator {
     }
 
     /// Retries `work` after transient errors, until the deadline.
-    async fn retry<T, F>(&self, deadline: Time, mut work: impl FnMut() -> F) -> Result<T, Error>
+    pub(crate) async fn retry<T, F>(&self, deadline: Time, mut work: impl FnMut() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
     {

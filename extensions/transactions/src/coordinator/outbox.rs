@@ -10,11 +10,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{GroupId, Time};
+use quorate_partitions::KeyRange;
 use smallvec::{SmallVec, smallvec};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-use crate::coordinator::{Coordinator, locked};
+use crate::coordinator::{ByGroup, Coordinator, locked};
+use crate::error::Error;
 use crate::mutation::mutated;
 use crate::name::{Attempt, TransactionName};
 use crate::protocol::{HeldKey, Keys, Resolution, Step};
@@ -59,6 +61,12 @@ struct Queue {
 pub(super) struct ResolutionBatch {
     pub(super) resolutions: Vec<Resolution>,
     pub(super) settlements: SmallVec<[Arc<Settlement>; 2]>,
+}
+
+impl From<Resolution> for ResolutionBatch {
+    fn from(resolution: Resolution) -> Self {
+        Self { resolutions: vec![resolution], settlements: SmallVec::new() }
+    }
 }
 
 /// Counter of the secondary partitions that have yet to finish a commit.
@@ -136,12 +144,24 @@ impl Outbox {
 }
 
 impl Coordinator {
-    /// Queues the commit of the attempt's prepared writes in the partitions of `keys`. The primary is notified once all have finished.
-    pub(super) fn finish_commit(&self, attempt: &Attempt, keys: Keys, time: HybridTime) {
-        if keys.is_empty() {
+    /// Returns the routing keys of the resolutions that together reach all locks on `keys` and `ranges`, even if partitions split meanwhile.
+    fn locked_keys(&self, keys: Keys, ranges: &[KeyRange]) -> Result<ByGroup<Keys>, Error> {
+        let mut groups: ByGroup<Keys> = self.by_group(keys, |key| key)?;
+        for range in ranges {
+            for part in self.parts(range)? {
+                groups.push((self.group_of(&part.key())?, part.keys));
+            }
+        }
+        Ok(groups)
+    }
+
+    /// Queues the commit of the attempt's prepared writes, and the release of its locks on `keys` and `ranges`. The primary is notified
+    /// once all partitions have finished.
+    pub(super) fn finish_commit(&self, attempt: &Attempt, keys: Keys, ranges: &[KeyRange], time: HybridTime) {
+        if keys.is_empty() && ranges.is_empty() {
             return;
         }
-        let groups = self.by_group(keys, |key| key).unwrap_or_default();
+        let groups = self.locked_keys(keys, ranges).unwrap_or_default();
         let unfinished = AtomicUsize::new(groups.len());
         let settlement = Arc::new(Settlement { name: attempt.name.clone(), unfinished });
         for (group, keys) in groups {
@@ -160,8 +180,8 @@ impl Coordinator {
     }
 
     /// Releases the attempt's locks without delay. The primary may have no record of this abort, in which case other requests wait for the locks.
-    pub(super) fn finish_abort(&self, attempt: &Attempt, keys: Keys) {
-        for (group, keys) in self.by_group(keys, |key| key).unwrap_or_default() {
+    pub(super) fn finish_abort(&self, attempt: &Attempt, keys: Keys, ranges: &[KeyRange]) {
+        for (group, keys) in self.locked_keys(keys, ranges).unwrap_or_default() {
             let resolution = Resolution::Finish { attempt: attempt.clone(), keys, committed: None };
             self.outbox.push(group, resolution, None, self.clock.now());
         }

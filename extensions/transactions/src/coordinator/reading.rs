@@ -99,7 +99,7 @@ impl Coordinator {
     }
 
     /// Returns the highest of the partitions' closed timestamps and the timestamps of commits that they have prepared but not yet finished.
-    async fn current_timestamp(
+    pub(super) async fn current_timestamp(
         &self,
         responses: Vec<(HybridTime, Vec<Row>)>,
         deadline: Time,
@@ -135,7 +135,7 @@ impl Coordinator {
         self.retry(deadline, || self.try_read_at(timestamp, keys, deadline)).await
     }
 
-    async fn try_read_at(
+    pub(super) async fn try_read_at(
         &self,
         timestamp: HybridTime,
         keys: &[Bytes],
@@ -155,41 +155,56 @@ impl Coordinator {
         deadline: Time,
     ) -> Result<Vec<(Bytes, Version)>, Error> {
         let mut versions = Vec::with_capacity(keys.len());
-        let (mut freshness, mut is_closed) = (Freshness::Any, false);
-        while let Some(first) = keys.first().cloned() {
-            if self.clock.now() >= deadline {
-                return Err(Error::unavailable("the partition did not respond in time"));
-            }
-            let query = Query::Read { keys: keys.clone(), moment: Some(timestamp) };
-            match self.query(query, freshness, deadline).await? {
-                Answer::Rows { rows, .. } => {
-                    keys.clear();
-                    let decided = try_join_all(
-                        rows.into_iter().map(|row| self.resolve_row_at(timestamp, row, deadline)),
-                    );
-                    for (key, version) in decided.await? {
-                        match version {
-                            Ok(version) => versions.push((key, version)),
-                            Err(needed) => {
-                                keys.push(key);
-                                freshness = freshness.max(needed);
-                            }
-                        }
+        let mut freshness = Freshness::Any;
+        loop {
+            let query = Query::Read { keys: std::mem::take(&mut keys), moment: Some(timestamp) };
+            let Answer::Rows { rows, .. } = self.query_at(timestamp, query, freshness, deadline).await?
+            else {
+                return Err(Error::unexpected());
+            };
+            let decided = rows.into_iter().map(|row| self.resolve_row_at(timestamp, row, deadline));
+            for (key, version) in try_join_all(decided).await? {
+                match version {
+                    Ok(version) => versions.push((key, version)),
+                    Err(needed) => {
+                        keys.push(key);
+                        freshness = freshness.max(needed);
                     }
                 }
-                // The response came from a lagging replica that has not applied the `Close` yet.
-                Answer::Open if is_closed => freshness = Freshness::Linearizable,
-                // The timestamp is not closed yet, so new writes could still change the result.
-                Answer::Open => {
-                    self.close(first, timestamp, deadline).await?;
-                    is_closed = true;
-                }
-                // The versions at the timestamp were garbage-collected.
-                Answer::Collected(oldest) => return Err(Error::Collected { moment: timestamp, oldest }),
-                _ => return Err(Error::unexpected()),
+            }
+            if keys.is_empty() {
+                return Ok(versions);
+            }
+            if self.clock.now() >= deadline {
+                return Err(Error::Conflict);
             }
         }
-        Ok(versions)
+    }
+
+    /// Runs a query that reads at `timestamp`. Closes `timestamp` first if new writes could still change the result.
+    pub(super) async fn query_at(
+        &self,
+        timestamp: HybridTime,
+        query: Query,
+        freshness: Freshness,
+        deadline: Time,
+    ) -> Result<Answer, Error> {
+        let mut answer = self.query(query.clone(), freshness, deadline).await?;
+        if answer == Answer::Open {
+            let key = query.keys().next().cloned().unwrap_or_default();
+            self.close(key, timestamp, deadline).await?;
+            answer = self.query(query.clone(), freshness, deadline).await?;
+        }
+        // The response came from a lagging replica that has not applied the `Close` yet.
+        if answer == Answer::Open {
+            answer = self.query(query, Freshness::Linearizable, deadline).await?;
+        }
+        match answer {
+            // The `Close` reached only 1 half of a partition that was split meanwhile.
+            Answer::Open => Err(Error::unavailable("the partition was split")),
+            Answer::Collected(oldest) => Err(Error::Collected { moment: timestamp, oldest }),
+            answer => Ok(answer),
+        }
     }
 
     async fn close(&self, key: Bytes, timestamp: HybridTime, deadline: Time) -> Result<(), Error> {

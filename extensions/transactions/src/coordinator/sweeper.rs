@@ -4,54 +4,30 @@
 //! The sweeper reads the local replica, and writes only where there is work. A round waits for no write, so an unavailable partition
 //! delays only the work that needs that partition.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::{GroupId, Time};
+use consensus_api::Time;
 use futures::future::join_all;
-use tokio::task::{AbortHandle, JoinSet};
 
 use crate::coordinator::Coordinator;
+use crate::coordinator::jobs::{Job, Jobs};
+use crate::coordinator::maintenance::Sequences;
 use crate::error::Error;
 use crate::mutation::mutated;
 use crate::name::Attempt;
-use crate::protocol::{Answer, HeldKey, Leftovers, Query, Step};
+use crate::protocol::{Answer, HeldKey, Leftovers, Query, Step, Unsettled};
 use crate::route::Freshness;
 use crate::time::{millis, sleep_until};
 
 /// Maximum number of concurrent abort requests to one primary.
 const ABORTS_MAX: usize = 128;
 
-/// Key of a background job that may block for long. At most one job per key is in flight.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Job {
-    BreakLocks { primary: GroupId },
-    Collect(Bytes),
-    AskLogTime,
-}
-
-#[derive(Default)]
-struct Jobs {
-    tasks: JoinSet<()>,
-    in_flight: BTreeMap<Job, AbortHandle>,
-}
-
-impl Jobs {
-    fn start(&mut self, job: Job, work: impl Future<Output = ()> + Send + 'static) {
-        self.in_flight.entry(job).or_insert_with(|| self.tasks.spawn(work));
-    }
-
-    fn forget_finished(&mut self) {
-        self.in_flight.retain(|_, task| !task.is_finished());
-        while self.tasks.try_join_next().is_some() {}
-    }
-}
-
 impl Coordinator {
     /// Runs a sweep every `lock_timeout`. Never returns.
     pub(crate) async fn sweep(self: Arc<Self>) {
-        let (mut suspects, mut jobs) = (BTreeSet::new(), Jobs::default());
+        let (mut suspects, mut sequences, mut jobs) = (BTreeSet::new(), Sequences::new(), Jobs::default());
         loop {
             sleep_until(&*self.clock, self.clock.now() + self.config.lock_timeout).await;
             if mutated("coordinator/nobody-sweeps") {
@@ -65,6 +41,7 @@ impl Coordinator {
                 let this = self.clone();
                 jobs.start(Job::AskLogTime, async move { this.ask_log_time().await });
             }
+            sequences = self.maintain(&sequences, &mut jobs).await;
             suspects = self.sweep_once(&suspects, &mut jobs).await;
         }
     }
@@ -88,7 +65,7 @@ impl Coordinator {
             seen.extend(leftovers.attempts().cloned());
             let Leftovers { locks, unsettled, .. } = leftovers;
             for commit in unsettled.into_iter().filter(|commit| suspects.contains(&commit.attempt)) {
-                self.finish_commit(&commit.attempt, commit.keys, commit.time);
+                self.finish_unsettled(commit, deadline).await;
             }
             stuck.extend(locks.into_iter().filter(|held_key| suspects.contains(&held_key.holder)));
         }
@@ -98,6 +75,13 @@ impl Coordinator {
             jobs.start(Job::BreakLocks { primary }, self.clone().break_locks(locks));
         }
         seen
+    }
+
+    async fn finish_unsettled(&self, Unsettled { attempt, time, keys }: Unsettled, deadline: Time) {
+        let query = Query::PreparedRanges(attempt.name.clone());
+        if let Ok(Answer::PreparedRanges(Some(ranges))) = self.query(query, Freshness::Any, deadline).await {
+            self.finish_commit(&attempt, keys, &ranges, time);
+        }
     }
 
     /// Returns the unfinished work in the partition of `key`: all pages, or those that arrive before the deadline.
@@ -131,7 +115,7 @@ impl Coordinator {
     async fn break_lock(&self, held_key: HeldKey, deadline: Time) -> Result<(), Error> {
         match self.abort_holder(&held_key, deadline).await?.time_of(&held_key.holder) {
             Some(time) => self.finish_foreign_commit(held_key, time),
-            None => self.finish_abort(&held_key.holder, [held_key.key].into()),
+            None => self.finish_abort(&held_key.holder, [held_key.key].into(), &[]),
         }
         Ok(())
     }

@@ -202,7 +202,7 @@ impl Coordinator {
             return true;
         }
         let clock = IntervalClock::new(self.clock.clone());
-        within(&*self.clock, deadline, clock.wait_past(timestamp)).await.is_some()
+        within(&*self.clock, deadline.max(self.short_deadline()), clock.wait_past(timestamp)).await.is_some()
     }
 
     /// With the clock-bound wait, waits until the upper bound of the true time reaches `timestamp`. If a partition observed `timestamp`

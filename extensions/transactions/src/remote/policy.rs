@@ -12,6 +12,7 @@ use crate::config::TableConfig;
 use crate::protocol::{Command, Step};
 use crate::table::Table;
 use crate::tablet::Tablet;
+use crate::time::millis;
 
 /// The options that every coordinator of a table must share. Hosts send them to clients of any version: add variants at the end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -50,12 +51,16 @@ impl Settings {
 const fn permission_of(step: &Step) -> Permission {
     match step {
         // A read at a timestamp closes that timestamp first. That changes no value, and aborts no transaction.
-        Step::Close { .. } => Permission::Read,
+        Step::Close { .. } | Step::Hold { .. } => Permission::Read,
         Step::Prepare { .. }
         | Step::Commit { .. }
         | Step::Abort(_)
         | Step::Withdraw(_)
-        | Step::Collect(_) => Permission::Write,
+        | Step::Collect(_)
+        | Step::PrepareIf { .. }
+        | Step::CommitIf { .. }
+        | Step::Queue { .. } => Permission::Write,
+        Step::ExpireTickets { .. } | Step::Alarm { .. } | Step::Load { .. } => Permission::Administer,
     }
 }
 
@@ -70,7 +75,7 @@ impl ClientPolicy<Tablet> for TablePolicy {
     }
 
     /// Replaces the client's limits by those of this host, so that no client changes how long the table keeps history and outcomes.
-    fn rewrite(&self, command: Command, granted: Permission) -> Command {
+    fn rewrite(&self, mut command: Command, granted: Permission) -> Command {
         let coordinator = self.0.coordinator();
         let mut limits = coordinator.limits_for(&command.step, &command.resolutions);
         // Only the client knows that another partition has accepted its timestamp. A reader is not trusted with that claim, because
@@ -78,6 +83,12 @@ impl ClientPolicy<Tablet> for TablePolicy {
         let is_accepted = command.limits.clock_ahead_max_ms == u64::MAX;
         if is_accepted && granted >= Permission::Write && !coordinator.config().clock_bound_wait {
             limits.clock_ahead_max_ms = u64::MAX;
+        }
+        // A client's timeout is below `outcome_retention`, which limits the lease that it needs.
+        if let Step::Hold { lease_ms, .. } = &mut command.step {
+            let config = coordinator.config();
+            *lease_ms =
+                millis(config.clone().request_deadline(config.outcome_retention).lease()).min(*lease_ms);
         }
         Command { limits, ..command }
     }

@@ -5,10 +5,10 @@ use client::Permission;
 use consensus_api::GroupId;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use quorate_partitions::{Error, RemotePartitions};
+use quorate_partitions::{Error, RemotePartitions, Span};
 
 use crate::protocol::{Answer, Command, Query, Reply, Step};
-use crate::route::{Freshness, Route};
+use crate::route::{Freshness, Route, span_in};
 use crate::tablet::Tablet;
 
 /// Sends a coordinator's commands and queries to the client ports of the hosts.
@@ -17,6 +17,10 @@ pub(super) struct RemoteRoute(pub(super) RemotePartitions<Tablet>);
 impl Route for RemoteRoute {
     fn group_of(&self, key: &[u8]) -> Option<GroupId> {
         self.0.map().partition_of(key).map(|partition| partition.group_after_split(key))
+    }
+
+    fn span_of(&self, key: &[u8]) -> Option<Span> {
+        span_in(&self.0.map(), key)
     }
 
     fn led(&self) -> Vec<Bytes> {

@@ -4,18 +4,19 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use imbl::OrdMap;
+use quorate_partitions::KeyRange;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use crate::name::Attempt;
-use crate::protocol::{Access, HeldKey, Keys, Write};
+use crate::protocol::{Access, HeldKey, Keys, LockRecord, Write};
 use crate::tablet::ord_map;
 use crate::time::HybridTime;
 
 /// Maximum number of attempts that share the read lock of a key.
 const READERS_MAX: usize = 256;
 
-/// The lock table. A key has either one write lock or several read locks. There is no wait queue, so there are no deadlocks.
+/// The lock table. A key has either one write lock or several read locks. A conflicting request is rejected, and never waits in the tablet.
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
 pub(super) struct Locks {
     #[serde(deserialize_with = "ord_map::deserialize")]
@@ -41,14 +42,35 @@ impl Locks {
         self.locks_on(key).iter().any(|lock| lock.holder == *holder)
     }
 
-    /// Returns a lock of another attempt that conflicts with `access`.
-    pub(super) fn conflicting_lock(&self, attempt: &Attempt, access: &Access) -> Option<HeldKey> {
-        let locks = self.locks_on(&access.key);
-        let conflicts_with_readers = access.write.is_some() || locks.len() >= READERS_MAX;
-        let lock = locks
-            .iter()
-            .find(|lock| lock.holder != *attempt && (conflicts_with_readers || lock.write.is_some()))?;
-        Some(HeldKey { key: access.key.clone(), holder: lock.holder.clone() })
+    /// Returns the locks that conflict with a read or a write of `key`.
+    fn conflicting_locks(&self, key: &Bytes, is_write: bool) -> impl Iterator<Item = &Lock> {
+        let locks = self.locks_on(key);
+        let conflicts_with_readers = is_write || locks.len() >= READERS_MAX;
+        locks.iter().filter(move |lock| conflicts_with_readers || lock.write.is_some())
+    }
+
+    pub(super) fn is_locked_against(&self, key: &Bytes, is_write: bool) -> bool {
+        self.conflicting_locks(key, is_write).next().is_some()
+    }
+
+    /// Returns a lock of another attempt that conflicts with a read or a write of `key`.
+    pub(super) fn conflicting_lock(&self, attempt: &Attempt, key: &Bytes, is_write: bool) -> Option<HeldKey> {
+        let lock = self.conflicting_locks(key, is_write).find(|lock| lock.holder != *attempt)?;
+        Some(HeldKey { key: key.clone(), holder: lock.holder.clone() })
+    }
+
+    /// Returns a write lock of another attempt in `range`.
+    pub(super) fn writer_in(&self, range: &KeyRange, attempt: &Attempt) -> Option<HeldKey> {
+        let locked = self.by_key.range(range.start.0.clone()..).take_while(|(key, _)| range.contains(key));
+        let (key, lock) = locked
+            .filter_map(|(key, locks)| Some((key, locks.first()?)))
+            .find(|(_, lock)| lock.write.is_some() && lock.holder != *attempt)?;
+        Some(HeldKey { key: key.clone(), holder: lock.holder.clone() })
+    }
+
+    /// Returns the lowest locked key at or above `from`.
+    pub(super) fn next_key(&self, from: &Bytes) -> Option<&Bytes> {
+        self.by_key.get_next(from).map(|(key, _)| key)
     }
 
     /// Returns the prepared write of `key`, if it may commit at or before `timestamp`.
@@ -79,13 +101,16 @@ impl Locks {
         }
     }
 
-    /// Returns one locked key of each holder after `after`, oldest holder first.
-    pub(super) fn holders(&self, after: Option<&Attempt>) -> impl Iterator<Item = HeldKey> {
-        let held_key = |(holder, keys): (&Attempt, &Keys)| {
-            Some(HeldKey { key: keys.first()?.clone(), holder: holder.clone() })
+    /// Returns a record for each holder after `after`, oldest holder first.
+    pub(super) fn holders(&self, after: Option<&Attempt>) -> impl Iterator<Item = LockRecord> {
+        let record = |(holder, keys): (&Attempt, &Keys)| {
+            let key = keys.first()?;
+            let time = self.locks_on(key).iter().find(|lock| lock.holder == *holder)?.time;
+            let held_key = HeldKey { key: key.clone(), holder: holder.clone() };
+            Some(LockRecord { held_key, key_count: keys.len() as u64, time })
         };
         let start = after.cloned().map_or(Bound::Unbounded, Bound::Excluded);
-        self.by_holder.range((start, Bound::Unbounded)).filter_map(held_key)
+        self.by_holder.range((start, Bound::Unbounded)).filter_map(record)
     }
 
     pub(super) fn split_off(&mut self, at: &[u8]) -> Self {

@@ -1,28 +1,45 @@
 //! [`Tablet`]: the state machine of one partition of a table. It is deterministic: its only clock input is log time.
 
+mod format;
+mod holds;
+mod load;
 mod locks;
 mod ord_map;
 mod outcomes;
+mod queues;
+mod range_locks;
+mod reads;
 #[cfg(test)]
 pub(crate) mod tests;
+mod usage;
+mod validation;
 mod version_map;
 mod versions;
 
+use std::collections::BTreeMap;
+use std::convert::identity;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{ApplyContext, LogTime, Queryable, StateMachine, snapshot_with_serde};
-use quorate_partitions::Partition;
+use consensus_api::{ApplyContext, LogTime, NodeId, Queryable, StateMachine, snapshot_with_serde};
+use imbl::OrdMap;
+use quorate_partitions::{KeyRange, Partition};
 use serde::{Deserialize, Serialize};
 
+use self::format::Tablet0;
+use self::holds::Holds;
+use self::load::Load;
 use self::locks::Locks;
 use self::outcomes::Outcomes;
+use self::queues::Queues;
+use self::range_locks::RangeLocks;
+use self::validation::Phase;
 use self::versions::Versions;
 use crate::mutation::mutated;
 use crate::name::{Attempt, TransactionName};
 use crate::protocol::{
-    Access, Answer, Command, Commit, LEFTOVERS_MAX, Leftovers, Limits, Query, Reply, Resolution, Row, Step,
-    TRANSACTION_BYTES_MAX, Verdict,
+    Access, Answer, Command, Commit, Conditions, HeldKey, Keys, LISTED_LOCKS_MAX, Lease, Limits, Query,
+    QueueAction, Refusal, Reply, Resolution, Step, TRANSACTION_BYTES_MAX, Verdict,
 };
 use crate::time::{HybridClock, HybridTime};
 
@@ -33,6 +50,8 @@ const COLLECTED_MAX: usize = 1024;
 /// Number of additional records that a command removes while a byte limit is exceeded. Even the smallest records add up to more bytes
 /// than a command can add.
 const EXCESS_COLLECTED_MAX: usize = TRANSACTION_BYTES_MAX / 128;
+/// Bytes of history, and of outcomes, that a command removes at least while the byte limit is exceeded.
+pub(crate) const COLLECTED_BYTES_MIN: u64 = TRANSACTION_BYTES_MAX as u64;
 /// Key count above which the tablet is applied on a thread instead of the node's task. A split visits all keys, and would delay heartbeats.
 const INLINE_KEYS_MAX: usize = 1 << 16;
 /// History size above which the tablet is applied on a thread. A split processes history faster than keys. The default
@@ -50,6 +69,25 @@ pub struct Tablet {
     clock: HybridClock,
     /// Log time. A running maximum, because the upper half of a split continues in another log.
     now_ms: u64,
+    range_locks: RangeLocks,
+    /// The ranges that the secondaries of unsettled commits may still have locked.
+    #[serde(deserialize_with = "ord_map::deserialize")]
+    prepared_ranges: OrdMap<TransactionName, Vec<KeyRange>>,
+    queues: Queues,
+    holds: Holds,
+    /// The hosts that have a replica of this tablet and are full. The data does not grow while there is an alarm.
+    alarms: BTreeMap<NodeId, Lease>,
+    load: Option<Load>,
+}
+
+/// The fields of a [`Step::Commit`] or a [`Step::CommitIf`].
+struct CommitRequest {
+    attempt: Attempt,
+    after: HybridTime,
+    accesses: Vec<Access>,
+    conditions: Conditions,
+    prepared: (Keys, Vec<KeyRange>),
+    encoded_result: Bytes,
 }
 
 impl Tablet {
@@ -69,48 +107,37 @@ impl Tablet {
         self.outcomes.verdict_of(attempt).map_or(Ok(()), |verdict| Err(Reply::Decided(verdict)))
     }
 
-    /// Checks that the versions that were read are still the newest, and that no lock conflicts.
-    fn validate(&self, attempt: &Attempt, accesses: &[Access]) -> Result<(), Reply> {
-        for access in accesses {
-            if mutated("tablet/blind-write-ignores-locks") {
-                let Some(_) = access.read else { continue };
-            }
-            if let Some(held_key) = self.locks.conflicting_lock(attempt, access) {
-                return Err(Reply::Conflict(Some(held_key)));
-            }
-            let newest = || self.versions.at(&access.key, HybridTime::MAX).time;
-            let mut has_changed = access.read.is_some_and(|read| read != newest());
-            has_changed &= !mutated("tablet/reads-unchecked");
-            if has_changed {
-                return Err(Reply::Conflict(None));
-            }
-        }
-        Ok(())
-    }
-
-    fn step(&mut self, step: Step, limits: Limits) -> Result<Reply, Reply> {
+    /// Applies a step. `now` is the log time of its entry, by which leases are measured.
+    fn step(&mut self, step: Step, limits: Limits, now: LogTime) -> Result<Reply, Reply> {
+        let lease = |duration_ms| Lease { renewed_ms: now.0, duration_ms };
         match step {
             Step::Prepare { attempt, after, accesses } => {
-                if !mutated("tablet/late-prepare-locks") {
-                    self.check_undecided(&attempt)?;
-                }
-                self.observe(after.max(attempt.name.created_at), limits)?;
-                self.validate(&attempt, &accesses)?;
-                Ok(Reply::Prepared(self.lock(&attempt, accesses)))
+                self.prepare(&attempt, after, accesses, Conditions::default(), limits)
+            }
+            Step::PrepareIf { attempt, after, accesses, conditions } => {
+                self.prepare(&attempt, after, accesses, *conditions, limits)
             }
             Step::Commit { attempt, after, accesses, prepared, encoded_result } => {
-                self.admit(&attempt, limits)?;
-                let checked = self.observe(after, limits).and_then(|()| self.validate(&attempt, &accesses));
-                // The coordinator releases the attempt's locks after this rejection, so the attempt must never commit.
-                checked.inspect_err(|_| self.outcomes.record_ended(attempt.clone(), self.now_ms))?;
-                let commit = Commit { number: attempt.number, time: self.tick(), encoded_result };
-                for (key, write) in
-                    accesses.into_iter().filter_map(|access| Some((access.key, access.write?)))
-                {
-                    self.versions.write(key, write, commit.time, self.now_ms);
-                }
-                self.outcomes.commit(attempt.name, commit.clone(), prepared, self.now_ms);
-                Ok(Reply::Decided(Verdict::Committed(commit)))
+                let (conditions, prepared) = (Conditions::default(), (prepared, Vec::new()));
+                self.commit(
+                    CommitRequest { attempt, after, accesses, conditions, prepared, encoded_result },
+                    limits,
+                )
+            }
+            Step::CommitIf {
+                attempt,
+                after,
+                accesses,
+                prepared,
+                encoded_result,
+                conditions,
+                prepared_ranges,
+            } => {
+                let (conditions, prepared) = (*conditions, (prepared, prepared_ranges));
+                self.commit(
+                    CommitRequest { attempt, after, accesses, conditions, prepared, encoded_result },
+                    limits,
+                )
             }
             Step::Abort(attempt) => {
                 if !mutated("tablet/commit-aborted") {
@@ -124,7 +151,85 @@ impl Tablet {
             Step::Withdraw(name) => self.withdraw(name, limits),
             Step::Close { moment: timestamp, .. } => self.observe(timestamp, limits).map(|()| Reply::Done),
             Step::Collect(_) => Ok(Reply::Done),
+            Step::Queue { key, ticket, action } => Ok(Reply::Queued(self.queues.apply(&key, ticket, action))),
+            Step::ExpireTickets { before, .. } => {
+                self.queues.expire(before);
+                Ok(Reply::Done)
+            }
+            Step::Hold { id, moment: timestamp, lease_ms, .. } => {
+                self.hold(id, timestamp, lease(lease_ms), limits).map(|()| Reply::Done)
+            }
+            Step::Alarm { host, lease_ms, .. } => {
+                self.alarms.insert(host, lease(lease_ms));
+                self.alarms.retain(|_, lease| lease.duration_ms > 0);
+                Ok(Reply::Done)
+            }
+            Step::Load { id, action, .. } => self.apply_load(id, action, limits),
         }
+    }
+
+    fn prepare(
+        &mut self,
+        attempt: &Attempt,
+        after: HybridTime,
+        mut accesses: Vec<Access>,
+        mut conditions: Conditions,
+        limits: Limits,
+    ) -> Result<Reply, Reply> {
+        if !mutated("tablet/late-prepare-locks") {
+            self.check_undecided(attempt)?;
+        }
+        self.observe(after.max(attempt.name.created_at), limits)?;
+        self.validate(Phase::Prepare, attempt, &accesses, &conditions)?;
+        if mutated("tablet/reads-not-locked") {
+            accesses.retain(|access| access.write.is_some());
+        }
+        if mutated("tablet/ranges-not-locked") {
+            conditions.ranges.clear();
+        }
+        let time = self.tick();
+        accesses.into_iter().for_each(|access| self.locks.acquire(attempt, access, time));
+        conditions.ranges.into_iter().for_each(|part| self.range_locks.acquire(attempt, part, time));
+        Ok(Reply::Prepared(time))
+    }
+
+    fn commit(&mut self, request: CommitRequest, limits: Limits) -> Result<Reply, Reply> {
+        let CommitRequest { attempt, after, accesses, conditions, prepared: (keys, ranges), encoded_result } =
+            request;
+        self.admit(&attempt, limits)?;
+        let checked = self
+            .observe(after, limits)
+            .and_then(|()| self.validate(Phase::Commit, &attempt, &accesses, &conditions));
+        // The coordinator releases the attempt's locks after this rejection, so the attempt must never commit.
+        checked.inspect_err(|_| self.outcomes.record_ended(attempt.clone(), self.now_ms))?;
+        let commit = Commit { number: attempt.number, time: self.tick(), encoded_result };
+        for (key, write) in accesses.into_iter().filter_map(|access| Some((access.key, access.write?))) {
+            self.versions.write(key, write, commit.time, self.now_ms);
+        }
+        for ticket in conditions.tickets.iter().filter(|ticket| ticket.is_last) {
+            self.queues.apply(&ticket.key, ticket.id, QueueAction::Leave);
+        }
+        let prepared = (!keys.is_empty() || !ranges.is_empty()).then_some(keys);
+        if !ranges.is_empty() {
+            self.prepared_ranges.insert(attempt.name.clone(), ranges);
+        }
+        self.outcomes.commit(attempt.name, commit.clone(), prepared, self.now_ms);
+        Ok(Reply::Decided(Verdict::Committed(commit)))
+    }
+
+    fn hold(&mut self, id: u64, timestamp: HybridTime, lease: Lease, limits: Limits) -> Result<(), Reply> {
+        if lease.duration_ms == 0 {
+            self.holds.release(id);
+            return Ok(());
+        }
+        if self.is_loading() {
+            return Err(Reply::Refused(Refusal::Loading));
+        }
+        if self.is_collected(timestamp) {
+            return Err(Reply::Refused(Refusal::Collected(self.versions.horizon())));
+        }
+        self.observe(timestamp, limits)?;
+        self.holds.renew(timestamp, id, lease).map_err(Reply::Refused)
     }
 
     /// Checks that the primary may decide the attempt. A name from the future is rejected without a record: evicting such a record later
@@ -132,15 +237,6 @@ impl Tablet {
     fn admit(&mut self, attempt: &Attempt, limits: Limits) -> Result<(), Reply> {
         self.check_undecided(attempt)?;
         self.observe(attempt.name.created_at, limits)
-    }
-
-    fn lock(&mut self, attempt: &Attempt, mut accesses: Vec<Access>) -> HybridTime {
-        if mutated("tablet/reads-not-locked") {
-            accesses.retain(|access| access.write.is_some());
-        }
-        let time = self.tick();
-        accesses.into_iter().for_each(|access| self.locks.acquire(attempt, access, time));
-        time
     }
 
     fn withdraw(&mut self, name: TransactionName, limits: Limits) -> Result<Reply, Reply> {
@@ -158,6 +254,7 @@ impl Tablet {
                 self.versions.write(key, write, time, self.now_ms);
             }
         });
+        self.range_locks.release(&attempt);
         // The next write to these keys, including keys that were only read, must get a later timestamp than this commit.
         if !mutated("tablet/commit-time-ignored") {
             self.clock.advance(committed.unwrap_or_default());
@@ -168,34 +265,9 @@ impl Tablet {
         }
     }
 
-    fn read(&self, keys: Vec<Bytes>, timestamp: Option<HybridTime>) -> Answer {
-        let closed = self.clock.last();
-        let mut is_open = timestamp.is_some_and(|timestamp| timestamp > closed);
-        is_open &= !mutated("tablet/open-moment-read");
-        let timestamp = timestamp.unwrap_or(HybridTime::MAX);
-        if is_open {
-            return Answer::Open;
-        }
-        if timestamp < self.versions.horizon() {
-            return Answer::Collected(self.versions.horizon());
-        }
-        let row = |key: Bytes| {
-            let mut intent = self.locks.intent(&key, timestamp);
-            if mutated("tablet/intent-hidden") {
-                intent = None;
-            }
-            Row { version: self.versions.at(&key, timestamp), intent, key }
-        };
-        Answer::Rows { closed, rows: keys.into_iter().map(row).collect() }
-    }
-
-    fn leftovers(&self, after: Option<&Attempt>) -> Leftovers {
-        Leftovers {
-            locks: self.locks.holders(after).take(LEFTOVERS_MAX).collect(),
-            unsettled: self.outcomes.unsettled(after).take(LEFTOVERS_MAX).collect(),
-            history_since_ms: self.versions.history_since_ms(),
-            outcomes_since_ms: self.outcomes.since_ms(),
-        }
+    fn settle(&mut self, name: TransactionName) {
+        self.prepared_ranges.remove(&name);
+        self.outcomes.settle(name, self.now_ms);
     }
 }
 
@@ -210,23 +282,33 @@ impl StateMachine for Tablet {
         if matches!(step, Step::Collect(_)) {
             count = count.max(COLLECTED_MAX);
         }
-        self.versions.collect(self.now_ms, limits, count);
+        self.holds.expire(at.time);
+        self.alarms.retain(|_, lease| !lease.is_expired(at.time));
+        self.versions.collect(self.now_ms, limits, count, &mut self.holds);
         self.outcomes.collect(self.now_ms, limits, count);
         for resolution in resolutions {
             match resolution {
                 Resolution::Finish { attempt, committed, .. } => self.finish(attempt, committed, limits),
-                Resolution::Settle(name) => self.outcomes.settle(name, self.now_ms),
+                Resolution::Settle(name) => self.settle(name),
             }
         }
-        self.step(step, limits).unwrap_or_else(|refusal| refusal)
+        self.step(step, limits, at.time).unwrap_or_else(identity)
     }
 
     fn may_block(&self) -> bool {
         self.versions.key_count() > INLINE_KEYS_MAX
-            || self.versions.history_bytes() > INLINE_HISTORY_BYTES_MAX
+            || self.versions.history_bytes() + self.holds.bytes() > INLINE_HISTORY_BYTES_MAX
     }
 
-    snapshot_with_serde!();
+    fn machine_version(&self) -> u32 {
+        1
+    }
+
+    fn version_needed(command: &Command) -> u32 {
+        command.step.version()
+    }
+
+    snapshot_with_serde!(0 => Tablet0, 1 => Self);
 }
 
 impl Queryable for Tablet {
@@ -235,11 +317,22 @@ impl Queryable for Tablet {
 
     fn query(&self, query: Query) -> Answer {
         match query {
-            Query::Read { keys, moment: timestamp } => self.read(keys, timestamp),
+            Query::Read { keys, moment: timestamp } => self.read(keys, timestamp).unwrap_or_else(identity),
+            Query::Scan(query) => self.scan(query).unwrap_or_else(identity),
             Query::Verdict(attempt) => Answer::Verdict(self.outcomes.verdict_of(&attempt)),
-            Query::Holds(held_key) => Answer::Holds(self.locks.holds(&held_key.key, &held_key.holder)),
+            Query::Holds(HeldKey { key, holder }) => {
+                Answer::Holds(self.locks.holds(&key, &holder) || self.range_locks.is_held_by(&holder))
+            }
             Query::Leftovers(_) => Answer::Leftovers(self.leftovers(None)),
             Query::MoreLeftovers { after, .. } => Answer::Leftovers(self.leftovers(Some(&after))),
+            Query::PreparedRanges(name) => {
+                let ranges = || self.prepared_ranges.get(&name).cloned().unwrap_or_default();
+                Answer::PreparedRanges(self.outcomes.is_unsettled(&name).then(ranges))
+            }
+            Query::Contended(probes) => self.contended(probes),
+            Query::Place { key, ticket } => Answer::Place(self.queues.place(&key, ticket)),
+            Query::Usage { now, .. } => Answer::Usage(self.usage(now)),
+            Query::Locks(_) => Answer::Locks(self.lock_records(None, LISTED_LOCKS_MAX + 1)),
         }
     }
 }
@@ -253,6 +346,10 @@ impl Partition for Tablet {
         query.keys()
     }
 
+    fn stuck_locks(&self, now: LogTime) -> u64 {
+        self.status(now).stuck_locks
+    }
+
     fn split_off(&mut self, at: &[u8]) -> Self {
         let mut upper = Self {
             versions: self.versions.split_off(at),
@@ -260,7 +357,16 @@ impl Partition for Tablet {
             outcomes: self.outcomes.split_off(at),
             clock: self.clock,
             now_ms: self.now_ms,
+            range_locks: self.range_locks.split_off(at),
+            prepared_ranges: ord_map::take_where(&mut self.prepared_ranges, |name| *name.primary >= *at),
+            queues: self.queues.split_off(at),
+            holds: self.holds.split_off(at),
+            alarms: self.alarms.clone(),
+            load: self.load,
         };
+        if mutated("split/range-locks-lost") {
+            upper.range_locks = RangeLocks::default();
+        }
         if mutated("split/locks-lost") {
             upper.locks = Locks::default();
         }

@@ -1,9 +1,10 @@
 //! Helpers for the [`OrdMap`]s of a tablet. An `OrdMap` is cheap to clone, so taking a snapshot copies no entries.
 
-use std::collections::BTreeMap;
-use std::mem;
+use std::marker::PhantomData;
+use std::{fmt, mem};
 
 use imbl::OrdMap;
+use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
 /// Deserializes a map. `OrdMap`'s own implementation preallocates for the encoded length, which a damaged snapshot can make arbitrarily large.
@@ -13,7 +14,29 @@ where
     K: Ord + Clone + Deserialize<'de>,
     V: Clone + Deserialize<'de>,
 {
-    Ok(BTreeMap::<K, V>::deserialize(deserializer)?.into_iter().collect())
+    deserializer.deserialize_map(MapVisitor(PhantomData))
+}
+
+struct MapVisitor<K, V>(PhantomData<(K, V)>);
+
+impl<'de, K, V> Visitor<'de> for MapVisitor<K, V>
+where
+    K: Ord + Clone + Deserialize<'de>,
+    V: Clone + Deserialize<'de>,
+{
+    type Value = OrdMap<K, V>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a map")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Self::Value, A::Error> {
+        let mut map = OrdMap::new();
+        while let Some((key, value)) = entries.next_entry()? {
+            map.insert(key, value);
+        }
+        Ok(map)
+    }
 }
 
 /// Removes and returns the entry with the lowest key.

@@ -55,13 +55,28 @@ impl Outcomes {
         self.verdict_of_name(&attempt.name).or_else(|| self.ended.get(attempt).map(|_| Verdict::Aborted))
     }
 
-    pub(super) fn commit(&mut self, name: TransactionName, commit: Commit, prepared: Keys, now_ms: u64) {
-        let mut is_settled = prepared.is_empty();
+    pub(super) const fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(super) fn is_unsettled(&self, name: &TransactionName) -> bool {
+        self.unsettled.contains_key(name)
+    }
+
+    /// Records a commit. `prepared` holds the keys that secondaries have locked, and is `None` if there is no secondary.
+    pub(super) fn commit(
+        &mut self,
+        name: TransactionName,
+        commit: Commit,
+        prepared: Option<Keys>,
+        now_ms: u64,
+    ) {
+        let mut is_settled = prepared.is_none();
         is_settled |= mutated("outcomes/unsettled-commit-expires");
         if is_settled {
             self.record_settled(name, Some(commit), now_ms);
         } else {
-            self.unsettled.insert(name, (commit, prepared));
+            self.unsettled.insert(name, (commit, prepared.unwrap_or_default()));
         }
     }
 

@@ -408,8 +408,8 @@ fn sample_state() -> (Log, Vec<Command>) {
 #[test]
 fn snapshot_round_trips_and_encoding_matches_released_bytes() {
     let ((log, commands), mut written, mut restored) = (sample_state(), Vec::new(), Tablet::default());
-    log.tablet.snapshot().write_to(&mut written).unwrap();
-    restored.restore(&mut written.as_slice()).unwrap();
+    log.tablet.snapshot_at(0).write_to(&mut written).unwrap();
+    restored.restore_at(0, &mut written.as_slice()).unwrap();
     assert_eq!(restored, log.tablet);
     written.extend(commands.into_bytes().unwrap());
     let image = (written.len(), quorate_partitions::stable_hash(&written));

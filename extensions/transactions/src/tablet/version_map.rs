@@ -1,32 +1,47 @@
 //! [`VersionMap`]: writes by key and commit timestamp.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use imbl::OrdMap;
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::mutation::mutated;
 use crate::protocol::Write;
 use crate::tablet::ord_map;
 use crate::time::HybridTime;
 
-type ByKeyAndTime = BTreeMap<(Bytes, HybridTime), Write>;
+/// Approximate memory of a version without its key and value.
+const VERSION_BYTES: u64 = 160;
+
+/// Returns the approximate memory of a version.
+pub(super) fn version_bytes(key: &Bytes, value: Option<&Bytes>) -> u64 {
+    VERSION_BYTES + (key.len() + value.map_or(0, Bytes::len)) as u64
+}
 
 /// The versions of all keys, including tombstones. Encoded as one map by key and timestamp.
-#[derive(Clone, PartialEq, Default, Debug, Deserialize)]
-#[serde(from = "ByKeyAndTime")]
+#[derive(Clone, PartialEq, Default, Debug)]
 pub(super) struct VersionMap {
     versions: OrdMap<(Bytes, HybridTime), Write>,
     /// Number of distinct keys in `versions`.
     key_count: usize,
+    /// Approximate memory of `versions`.
+    bytes: u64,
 }
 
 impl VersionMap {
     fn new(versions: OrdMap<(Bytes, HybridTime), Write>) -> Self {
         let mut previous = None;
         let key_count = versions.keys().filter(|&(key, _)| previous.replace(key) != Some(key)).count();
-        Self { versions, key_count }
+        let bytes = versions.iter().map(|((key, _), write)| version_bytes(key, write.0.as_ref())).sum();
+        Self { versions, key_count, bytes }
+    }
+
+    pub(super) const fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Returns the lowest key at or above `from`.
+    pub(super) fn next_key(&self, from: &Bytes) -> Option<&Bytes> {
+        self.versions.get_next(&(from.clone(), HybridTime::ZERO)).map(|((key, _), _)| key)
     }
 
     pub(super) const fn key_count(&self) -> usize {
@@ -50,12 +65,16 @@ impl VersionMap {
 
     pub(super) fn insert(&mut self, key: Bytes, time: HybridTime, write: Write) {
         self.key_count += usize::from(!self.contains(&key));
-        self.versions.insert((key, time), write);
+        self.bytes += version_bytes(&key, write.0.as_ref());
+        if let Some(Write(replaced)) = self.versions.insert((key.clone(), time), write) {
+            self.bytes -= version_bytes(&key, replaced.as_ref());
+        }
     }
 
     fn remove(&mut self, key: &Bytes, time: HybridTime) {
-        if self.versions.remove(&(key.clone(), time)).is_some() && !self.contains(key) {
-            self.key_count -= 1;
+        if let Some(Write(removed)) = self.versions.remove(&(key.clone(), time)) {
+            self.bytes -= version_bytes(key, removed.as_ref());
+            self.key_count -= usize::from(!self.contains(key));
         }
     }
 
@@ -85,13 +104,14 @@ impl VersionMap {
     pub(super) fn split_off(&mut self, at: &[u8]) -> Self {
         let upper = Self::new(ord_map::take_where(&mut self.versions, |(key, _)| **key >= *at));
         self.key_count -= upper.key_count;
+        self.bytes -= upper.bytes;
         upper
     }
 }
 
-impl From<ByKeyAndTime> for VersionMap {
-    fn from(all: ByKeyAndTime) -> Self {
-        Self::new(all.into_iter().collect())
+impl<'de> Deserialize<'de> for VersionMap {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        ord_map::deserialize(deserializer).map(Self::new)
     }
 }
 
@@ -103,12 +123,14 @@ impl Serialize for VersionMap {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
+    use std::collections::{BTreeMap, BTreeSet};
     use std::mem;
 
     use consensus_api::{LogTime, Payload, Prng};
 
     use super::*;
+
+    type ByKeyAndTime = BTreeMap<(Bytes, HybridTime), Write>;
 
     #[test]
     fn version_map_random_operations_match_model_and_encoding() {

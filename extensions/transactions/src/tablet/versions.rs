@@ -7,12 +7,10 @@ use serde::{Deserialize, Serialize};
 use crate::mutation::mutated;
 use crate::protocol::{Limits, Version, Write};
 use crate::tablet::EXCESS_COLLECTED_MAX;
+use crate::tablet::holds::Holds;
 use crate::tablet::ord_map;
-use crate::tablet::version_map::VersionMap;
+use crate::tablet::version_map::{VersionMap, version_bytes};
 use crate::time::HybridTime;
-
-/// Approximate memory of a version without its key and value.
-const VERSION_BYTES: u64 = 160;
 
 /// All versions of all keys since the horizon.
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
@@ -52,7 +50,7 @@ impl Versions {
         }
         match self.values.at(&key, HybridTime::MAX) {
             Some((_, Write(Some(replaced)))) => {
-                let bytes = VERSION_BYTES + (key.len() + replaced.len()) as u64;
+                let bytes = version_bytes(&key, Some(replaced));
                 self.history_bytes += bytes;
                 self.replacements.insert((time, key.clone()), Replacement { at_ms: now_ms, bytes });
             }
@@ -63,13 +61,32 @@ impl Versions {
         self.values.insert(key, time, write);
     }
 
+    /// Returns the lowest key at or above `from` that has any version.
+    pub(super) fn next_key(&self, from: &Bytes) -> Option<&Bytes> {
+        self.values.next_key(from)
+    }
+
+    /// Adds the only version of a key, or replaces the version that the same bulk load has added.
+    pub(super) fn load(&mut self, key: Bytes, value: Bytes, time: HybridTime) {
+        self.values.insert(key, time, Write(Some(value)));
+    }
+
+    /// Removes all versions, and makes `horizon` the oldest readable timestamp. `holds` keep the replaced versions that they need.
+    pub(super) fn reset(&mut self, horizon: HybridTime, holds: &mut Holds) {
+        for (time, key) in self.replacements.keys() {
+            holds.keep(&self.values, key, *time);
+            self.values.collect(key, *time);
+        }
+        *self = Self { horizon, ..Self::default() };
+    }
+
     /// Returns the log time at which the oldest retained version was replaced.
     pub(super) fn history_since_ms(&self) -> Option<u64> {
         self.replacements.get_min().map(|(_, replacement)| replacement.at_ms)
     }
 
     /// Removes up to `count` expired versions, and further versions while the byte limit is exceeded.
-    pub(super) fn collect(&mut self, now_ms: u64, limits: Limits, count: usize) {
+    pub(super) fn collect(&mut self, now_ms: u64, limits: Limits, count: usize, holds: &mut Holds) {
         for removed in 0..count + EXCESS_COLLECTED_MAX {
             let is_kept = |at_ms| {
                 (removed >= count || now_ms.saturating_sub(at_ms) < limits.history_ms)
@@ -83,6 +100,9 @@ impl Versions {
                 return;
             };
             self.history_bytes = self.history_bytes.saturating_sub(bytes);
+            if !mutated("holds/version-not-kept") {
+                holds.keep(&self.values, &key, time);
+            }
             let is_deletion = self.values.collect(&key, time);
             let mut moves_horizon = true;
             moves_horizon &= !mutated("versions/horizon-stays");
@@ -105,6 +125,11 @@ impl Versions {
 
     pub(super) fn key_count(&self) -> usize {
         self.values.key_count()
+    }
+
+    /// Returns the approximate memory of the newest versions.
+    pub(super) const fn data_bytes(&self) -> u64 {
+        self.values.bytes().saturating_sub(self.history_bytes)
     }
 
     pub(super) const fn history_bytes(&self) -> u64 {

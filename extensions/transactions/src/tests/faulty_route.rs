@@ -5,10 +5,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::GroupId;
+use consensus_api::{GroupId, NodeId};
 use futures::FutureExt;
 use futures::future::{BoxFuture, pending};
-use quorate_partitions::Error;
+use quorate_partitions::{Error, Span};
 use testkit::Random;
 use testkit::hosts::Process;
 
@@ -44,8 +44,10 @@ impl Phase {
 
     fn is_in(self, Command { step, resolutions, .. }: &Command) -> bool {
         match self {
-            Self::Prepare => matches!(step, Step::Prepare { .. }),
-            Self::Decide => matches!(step, Step::Commit { prepared, .. } if !prepared.is_empty()),
+            Self::Prepare => matches!(step, Step::Prepare { .. } | Step::PrepareIf { .. }),
+            Self::Decide => {
+                matches!(step, Step::Commit { prepared, .. } | Step::CommitIf { prepared, .. } if !prepared.is_empty())
+            }
             Self::Finish => {
                 resolutions.iter().any(|resolution| matches!(resolution, Resolution::Finish { .. }))
             }
@@ -88,7 +90,10 @@ impl FaultyRoute {
         let (mut command_faults, mut random) =
             (self.command_faults.lock().unwrap(), self.random.lock().unwrap());
         command_faults.sent += 1;
-        if let Step::Prepare { attempt, .. } | Step::Commit { attempt, .. } = &command.step
+        if let Step::Prepare { attempt, .. }
+        | Step::PrepareIf { attempt, .. }
+        | Step::Commit { attempt, .. }
+        | Step::CommitIf { attempt, .. } = &command.step
             && (Phase::Prepare.is_in(command) || Phase::Decide.is_in(command))
         {
             command_faults.last_primary = Some(attempt.name.primary.clone());
@@ -138,6 +143,14 @@ impl FaultyRoute {
 impl Route for FaultyRoute {
     fn group_of(&self, key: &[u8]) -> Option<GroupId> {
         self.route.group_of(key)
+    }
+
+    fn span_of(&self, key: &[u8]) -> Option<Span> {
+        self.route.span_of(key)
+    }
+
+    fn hosted(&self) -> Option<(NodeId, Vec<Bytes>)> {
+        self.route.hosted()
     }
 
     fn led(&self) -> Vec<Bytes> {

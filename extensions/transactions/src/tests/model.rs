@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{ApplyContext, GroupId, Index, LogTime, Queryable, StateMachine};
+use consensus_api::{ApplyContext, GroupId, Index, LogTime, NodeId, Queryable, StateMachine};
 use futures::FutureExt;
 use futures::future::{BoxFuture, pending};
-use quorate_partitions::{Error, Partition};
+use quorate_partitions::{Error, KeyRange, Partition, Span, stable_hash};
 use testkit::Random;
 use testkit::hosts::{Process, WALL_START};
 
@@ -130,14 +130,19 @@ impl ModelRoute {
 
 impl Route for ModelRoute {
     fn group_of(&self, key: &[u8]) -> Option<GroupId> {
-        let start = self.model.start_of(key);
-        let (map, announced_split) =
-            (self.map.lock().unwrap(), self.model.0.lock().unwrap()[&start].announced_split.clone());
-        map.iter()
-            .chain(&announced_split)
-            .filter(|start| ***start <= *key)
-            .max()
-            .map(|start| GroupId(start.first().copied().unwrap_or(0).into()))
+        Some(GroupId(stable_hash(&self.span_of(key)?.range()?.start.0) as u32))
+    }
+
+    fn span_of(&self, key: &[u8]) -> Option<Span> {
+        let mut cuts = self.map.lock().unwrap().clone();
+        cuts.extend(self.model.0.lock().unwrap().values().filter_map(|group| group.announced_split.clone()));
+        let start = cuts.iter().filter(|cut| ***cut <= *key).max()?.clone().into();
+        let end = cuts.into_iter().filter(|cut| **cut > *key).min().map(Into::into);
+        Some(Span::Range(KeyRange { start, end }))
+    }
+
+    fn hosted(&self) -> Option<(NodeId, Vec<Bytes>)> {
+        Some((self.process.id(), self.model.starts()))
     }
 
     fn led(&self) -> Vec<Bytes> {
@@ -171,7 +176,7 @@ impl Route for ModelRoute {
                 self.simulate_latency().await;
             }
             let lag = if is_linearizable { LAG_MAX } else { self.below(3 * LAG_MAX as u64) as usize };
-            self.with_group(query.keys(), is_linearizable, |group| {
+            self.with_group(&query.keys().cloned().collect::<Vec<_>>(), is_linearizable, |group| {
                 let earlier =
                     group.earlier.get(lag).filter(|(until, _)| self.process.now() < *until + LAG_TIME_MAX);
                 earlier.map_or(&group.tablet, |(_, tablet)| tablet).query(query.clone())

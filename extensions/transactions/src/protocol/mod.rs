@@ -2,13 +2,26 @@
 //!
 //! A tablet is the state machine of a partition. A transaction's *primary* partition records its decision; the others are *secondaries*.
 
+mod version_1;
+
+use std::slice;
+
 use bytes::Bytes;
+use consensus_api::{LogTime, NodeId};
+use quorate_partitions::KeyRange;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
+pub use self::version_1::TabletStatus;
+pub(crate) use self::version_1::{
+    Conditions, HOLDS_MAX, LISTED_LOCKS_MAX, Lease, LoadAction, LockRecord, PAGE_BYTES_MAX, PAGE_ROWS_MAX,
+    Page, Place, Probe, QueueAction, Refusal, ScanQuery, TicketUse, Usage,
+};
 use crate::name::{Attempt, TransactionName};
 use crate::time::{ClockAhead, HybridTime};
 
+/// Maximum length of a key, in bytes. Every lock holds a copy of its transaction's primary key.
+pub const KEY_BYTES_MAX: usize = 1024;
 /// Maximum total bytes of a transaction's keys, written values and result.
 pub const TRANSACTION_BYTES_MAX: usize = 512 << 10;
 /// Maximum number of locks, and of commits, in one [`Leftovers`] page.
@@ -21,7 +34,7 @@ pub(crate) type Keys = SmallVec<[Bytes; 1]>;
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Access {
     pub(crate) key: Bytes,
-    /// The [`Version::time`] that the transaction read; `None` for a blind write.
+    /// The [`Version::time`] that the transaction read; `None` for a blind write, and for a read in [`Conditions::values`].
     pub(crate) read: Option<HybridTime>,
     pub(crate) write: Option<Write>,
 }
@@ -97,6 +110,28 @@ pub(crate) enum Step {
     Close { key: Bytes, moment: HybridTime },
     /// Collects garbage in the partition of the key. Also carries resolutions that have no other command.
     Collect(Bytes),
+    /// A `Prepare` with further conditions. It also locks the scanned ranges. This step and all later steps need version 1.
+    PrepareIf { attempt: Attempt, after: HybridTime, accesses: Vec<Access>, conditions: Box<Conditions> },
+    /// A `Commit` with further conditions. Secondaries have locked parts of `prepared_ranges`.
+    CommitIf {
+        attempt: Attempt,
+        after: HybridTime,
+        accesses: Vec<Access>,
+        prepared: Keys,
+        encoded_result: Bytes,
+        conditions: Box<Conditions>,
+        prepared_ranges: Vec<KeyRange>,
+    },
+    /// Changes the queue of `key`.
+    Queue { key: Bytes, ticket: u64, action: QueueAction },
+    /// Removes the tickets in the partition of `key` whose last renewal has a number below `before`.
+    ExpireTickets { key: Bytes, before: u64 },
+    /// Closes `moment` in the partition of `keys`, and keeps it readable for `lease_ms`. A lease of 0 releases the hold.
+    Hold { keys: Keys, id: u64, moment: HybridTime, lease_ms: u64 },
+    /// Forbids growth of the data in the partition of `key` for `lease_ms`, because `host` is full. A lease of 0 clears the alarm.
+    Alarm { key: Bytes, host: NodeId, lease_ms: u64 },
+    /// Executes a step of the bulk load `id` in the partition of `keys`.
+    Load { keys: Keys, id: u64, action: LoadAction },
 }
 
 impl Resolution {
@@ -111,7 +146,7 @@ impl Resolution {
     pub(crate) fn keys(&self) -> &[Bytes] {
         match self {
             Self::Finish { keys, .. } => keys,
-            Self::Settle(name) => std::slice::from_ref(&name.primary),
+            Self::Settle(name) => slice::from_ref(&name.primary),
         }
     }
 }
@@ -120,23 +155,66 @@ impl Step {
     /// Returns the highest timestamp in the step.
     pub(crate) fn time(&self) -> HybridTime {
         match self {
-            Self::Prepare { attempt, after, .. } | Self::Commit { attempt, after, .. } => {
-                attempt.name.created_at.max(*after)
-            }
+            Self::Prepare { attempt, after, .. }
+            | Self::PrepareIf { attempt, after, .. }
+            | Self::Commit { attempt, after, .. }
+            | Self::CommitIf { attempt, after, .. } => attempt.name.created_at.max(*after),
             Self::Abort(Attempt { name, .. }) | Self::Withdraw(name) => name.created_at,
-            Self::Close { moment, .. } => *moment,
-            Self::Collect(_) => HybridTime::ZERO,
+            Self::Close { moment, .. }
+            | Self::Hold { moment, .. }
+            | Self::Load { action: LoadAction::Begin(moment), .. } => *moment,
+            Self::Collect(_)
+            | Self::Queue { .. }
+            | Self::ExpireTickets { .. }
+            | Self::Alarm { .. }
+            | Self::Load { .. } => HybridTime::ZERO,
         }
     }
 
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
-        let (first, accesses): (_, &[Access]) = match self {
-            Self::Prepare { accesses, .. } => (None, accesses),
-            Self::Commit { attempt, accesses, .. } => (Some(&attempt.name.primary), accesses),
-            Self::Abort(Attempt { name, .. }) | Self::Withdraw(name) => (Some(&name.primary), &[]),
-            Self::Close { key, .. } | Self::Collect(key) => (Some(key), &[]),
+        let (keys, accesses): (&[Bytes], &[Access]) = match self {
+            Self::Prepare { accesses, .. } | Self::PrepareIf { accesses, .. } => (&[], accesses),
+            Self::Commit { attempt, accesses, .. } | Self::CommitIf { attempt, accesses, .. } => {
+                (slice::from_ref(&attempt.name.primary), accesses)
+            }
+            Self::Abort(Attempt { name, .. }) | Self::Withdraw(name) => (slice::from_ref(&name.primary), &[]),
+            Self::Close { key, .. }
+            | Self::Collect(key)
+            | Self::Queue { key, .. }
+            | Self::ExpireTickets { key, .. }
+            | Self::Alarm { key, .. } => (slice::from_ref(key), &[]),
+            Self::Hold { keys, .. } | Self::Load { keys, .. } => (keys, &[]),
         };
-        first.into_iter().chain(accesses.iter().map(|access| &access.key))
+        let (conditions, loaded): (_, &[(Bytes, Bytes)]) = match self {
+            Self::PrepareIf { conditions, .. } | Self::CommitIf { conditions, .. } => {
+                (Some(&**conditions), &[])
+            }
+            Self::Load { action: LoadAction::Write(entries), .. } => (None, entries),
+            _ => (None, &[]),
+        };
+        keys.iter()
+            .chain(accesses.iter().map(|access| &access.key))
+            .chain(conditions.into_iter().flat_map(Conditions::keys))
+            .chain(loaded.iter().map(|(key, _)| key))
+    }
+
+    /// Returns the version of the tablet that introduced the step.
+    pub(crate) const fn version(&self) -> u32 {
+        match self {
+            Self::Prepare { .. }
+            | Self::Commit { .. }
+            | Self::Abort(_)
+            | Self::Withdraw(_)
+            | Self::Close { .. }
+            | Self::Collect(_) => 0,
+            Self::PrepareIf { .. }
+            | Self::CommitIf { .. }
+            | Self::Queue { .. }
+            | Self::ExpireTickets { .. }
+            | Self::Hold { .. }
+            | Self::Alarm { .. }
+            | Self::Load { .. } => 1,
+        }
     }
 }
 
@@ -154,12 +232,16 @@ pub enum Reply {
     Done,
     /// The keys are locked. The transaction must not commit before this timestamp.
     Prepared(HybridTime),
-    /// A key has changed since it was read (`None`), or is locked by another attempt.
+    /// A key has changed since it was read or is reserved for the first ticket of its queue (`None`), or is locked by another attempt.
     Conflict(Option<HeldKey>),
     /// The attempt is decided, now or earlier.
     Decided(Verdict),
     /// A timestamp in the command is too far ahead of log time.
     ClockAhead(ClockAhead),
+    /// The place of the ticket after a change of its queue.
+    Queued(Place),
+    /// The command had no effect.
+    Refused(Refusal),
 }
 
 /// A key, and an attempt that has locked it.
@@ -229,17 +311,47 @@ pub enum Query {
         /// The last attempt of the previous page.
         after: Attempt,
     },
+    /// Reads the first rows of a range.
+    Scan(ScanQuery),
+    /// To the primary: asks for the ranges that the secondaries of an unsettled commit may have locked.
+    PreparedRanges(TransactionName),
+    /// Asks which keys of a failed attempt are contended.
+    Contended(Vec<Probe>),
+    /// Asks for the place of a ticket.
+    Place {
+        /// The key of the queue.
+        key: Bytes,
+        /// The ID of the ticket.
+        ticket: u64,
+    },
+    /// Asks for the memory, leases and tickets of a partition.
+    Usage {
+        /// A key of the partition.
+        key: Bytes,
+        /// The caller's wall clock. Log time does not advance in an idle partition.
+        now: LogTime,
+    },
+    /// Asks for the oldest locks in the partition of the keys.
+    Locks(Keys),
 }
 
 impl Query {
-    pub(crate) fn keys(&self) -> &[Bytes] {
-        match self {
-            Self::Read { keys, .. } => keys,
-            Self::Verdict(attempt) => std::slice::from_ref(&attempt.name.primary),
-            Self::Holds(HeldKey { key, .. }) | Self::Leftovers(key) | Self::MoreLeftovers { key, .. } => {
-                std::slice::from_ref(key)
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        let (keys, probes): (&[Bytes], &[Probe]) = match self {
+            Self::Read { keys, .. } => (keys, &[]),
+            Self::Scan(ScanQuery { part, .. }) => (&part.keys, &[]),
+            Self::Locks(keys) => (keys, &[]),
+            Self::Verdict(Attempt { name, .. }) | Self::PreparedRanges(name) => {
+                (slice::from_ref(&name.primary), &[])
             }
-        }
+            Self::Holds(HeldKey { key, .. })
+            | Self::Leftovers(key)
+            | Self::MoreLeftovers { key, .. }
+            | Self::Place { key, .. }
+            | Self::Usage { key, .. } => (slice::from_ref(key), &[]),
+            Self::Contended(probes) => (&[], probes),
+        };
+        keys.iter().chain(probes.iter().map(|probe| &probe.key))
     }
 }
 
@@ -263,6 +375,25 @@ pub enum Answer {
     Holds(bool),
     /// A page of unfinished work.
     Leftovers(Leftovers),
+    /// The first rows of a range.
+    Page(Page),
+    /// The ranges, or `None` if the replica has no unsettled commit under the name.
+    PreparedRanges(Option<Vec<KeyRange>>),
+    /// The contended keys.
+    Contended {
+        /// The keys whose queue rejects the access.
+        queued: Vec<Bytes>,
+        /// The other keys that have changed or are locked.
+        changed: Vec<Bytes>,
+    },
+    /// The place of a ticket.
+    Place(Place),
+    /// The memory, leases and tickets of the partition.
+    Usage(Usage),
+    /// The oldest locks.
+    Locks(Vec<LockRecord>),
+    /// A bulk load is in progress, so the partition serves no reads.
+    Loading,
 }
 
 /// The result of reading one key.
@@ -272,6 +403,16 @@ pub struct Row {
     pub(crate) version: Version,
     /// A prepared write that may commit at or before the read timestamp.
     pub(crate) intent: Option<(Attempt, Write)>,
+}
+
+impl Row {
+    /// Returns the bytes of the row's keys and values.
+    pub(crate) fn bytes(&self) -> usize {
+        let len = |value: &Option<Bytes>| value.as_ref().map_or(0, Bytes::len);
+        let intent =
+            self.intent.as_ref().map_or(0, |(holder, write)| holder.name.primary.len() + len(&write.0));
+        self.key.len() + len(&self.version.value) + intent
+    }
 }
 
 /// A page of the state that a tablet cannot clean up without a command, oldest first.

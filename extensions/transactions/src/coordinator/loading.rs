@@ -1,0 +1,96 @@
+//! The commands of a bulk load.
+
+use bytes::Bytes;
+use consensus_api::Time;
+use futures::future::try_join_all;
+use futures::{StreamExt, TryStreamExt, stream};
+use quorate_partitions::KeyRange;
+
+use crate::coordinator::{ByGroup, Coordinator};
+use crate::error::Error;
+use crate::protocol::{Keys, LoadAction, Step, TRANSACTION_BYTES_MAX};
+use crate::range::RangePart;
+use crate::time::HybridTime;
+
+/// Maximum number of commands of one call that are in flight.
+const COMMANDS_IN_FLIGHT_MAX: usize = 16;
+/// Bytes that an entry counts towards the size of a command, in addition to its key and value. This limits the number of entries.
+const ENTRY_BYTES: usize = 128;
+
+type Entries = Vec<(Bytes, Bytes)>;
+
+impl Coordinator {
+    pub(crate) async fn begin_load(&self, id: u64, timestamp: HybridTime) -> Result<(), Error> {
+        let deadline = self.deadline();
+        self.wait_for(timestamp, deadline).await?;
+        // The partitions of another cluster have accepted the timestamp, so it is exempt from `clock_ahead_max`. This coordinator observes
+        // the timestamp only afterwards, so that a rejected load does not move its clock.
+        let mut limits = self.config.limits();
+        if !self.config.clock_bound_wait {
+            limits.clock_ahead_max_ms = u64::MAX;
+        }
+        let send = |action: fn(HybridTime) -> LoadAction| {
+            let step = move |RangePart { keys, .. }| Step::Load { keys, id, action: action(timestamp) };
+            move |part| self.execute_with(step(part), limits, deadline)
+        };
+        // The check keeps the empty partitions of a table that is in use from being stopped, and their clocks from being moved.
+        let all = KeyRange::all();
+        self.for_all_parts(&all, deadline, send(|_| LoadAction::Check)).await?;
+        let begun = self.for_all_parts(&all, deadline, send(LoadAction::Begin)).await;
+        match &begun {
+            Ok(_) => self.observe_time(timestamp),
+            Err(Error::Refused { .. }) => self.abort_load(id).await?,
+            Err(_) => {}
+        }
+        begun.map(drop)
+    }
+
+    /// Aborts the load, unless a partition has finished it.
+    pub(crate) async fn abort_load(&self, id: u64) -> Result<(), Error> {
+        self.step_load(id, LoadAction::CheckAbort).await?;
+        self.step_load(id, LoadAction::Abort).await
+    }
+
+    /// Executes `action` in all partitions.
+    pub(crate) async fn step_load(&self, id: u64, action: LoadAction) -> Result<(), Error> {
+        let deadline = self.deadline();
+        let send =
+            |RangePart { keys, .. }| self.execute(Step::Load { keys, id, action: action.clone() }, deadline);
+        self.for_all_parts(&KeyRange::all(), deadline, send).await.map(drop)
+    }
+
+    pub(crate) async fn write_load(&self, id: u64, entries: Entries) -> Result<(), Error> {
+        let groups: ByGroup<Entries> = self.by_group(entries, |(key, _)| key)?;
+        let chunks: Vec<Entries> = groups.into_iter().flat_map(|(_, entries)| into_chunks(entries)).collect();
+        let write = |chunk: Entries| async move {
+            let deadline = self.deadline();
+            self.retry(deadline, || self.write_chunk(id, &chunk, deadline)).await
+        };
+        stream::iter(chunks).map(write).buffer_unordered(COMMANDS_IN_FLIGHT_MAX).try_collect().await
+    }
+
+    /// Writes a chunk with 1 command, or with several if its partition was split.
+    async fn write_chunk(&self, id: u64, chunk: &Entries, deadline: Time) -> Result<(), Error> {
+        let groups: ByGroup<Entries> = self.by_group(chunk.iter().cloned(), |(key, _)| key)?;
+        let send = |(_, entries)| {
+            self.execute(Step::Load { keys: Keys::new(), id, action: LoadAction::Write(entries) }, deadline)
+        };
+        try_join_all(groups.into_iter().map(send)).await.map(drop)
+    }
+}
+
+/// Divides entries into chunks of about the size of a transaction.
+fn into_chunks(entries: Entries) -> Vec<Entries> {
+    let (mut chunks, mut bytes) = (Vec::<Entries>::new(), 0);
+    for (key, value) in entries {
+        let added = ENTRY_BYTES + key.len() + value.len();
+        if let Some(chunk) = chunks.last_mut().filter(|_| bytes + added <= TRANSACTION_BYTES_MAX) {
+            chunk.push((key, value));
+            bytes += added;
+        } else {
+            chunks.push(vec![(key, value)]);
+            bytes = added;
+        }
+    }
+    chunks
+}

@@ -1,0 +1,135 @@
+//! An operator's listing of locks, and their resolution when the primary partition is lost or was rebuilt.
+
+use consensus_api::GroupId;
+use futures::future::{join, join_all};
+use futures::{StreamExt, stream};
+use quorate_partitions::{Key, KeyRange};
+
+use crate::coordinator::Coordinator;
+use crate::error::Error;
+use crate::lock_report::{LockDecision, LockInfo, LockList, LockPlan, PlannedLock};
+use crate::mutation::mutated;
+use crate::protocol::{Answer, HeldKey, LISTED_LOCKS_MAX, LockRecord, Query, Resolution, Step, Verdict};
+use crate::range::RangePart;
+use crate::route::Freshness;
+
+/// Maximum number of partitions whose locks are requested concurrently.
+const QUERIES_IN_FLIGHT_MAX: usize = 64;
+
+impl Coordinator {
+    pub(crate) async fn list_locks(&self) -> Result<LockList, Error> {
+        let query = |part: RangePart| async move {
+            let (query, deadline) = (Query::Locks(part.keys.clone()), self.short_deadline());
+            (
+                self.retry(deadline, || self.query(query.clone(), Freshness::Linearizable, deadline)).await,
+                part,
+            )
+        };
+        let mut responses =
+            stream::iter(self.parts(&KeyRange::all())?).map(query).buffered(QUERIES_IN_FLIGHT_MAX);
+        let mut list = LockList::default();
+        while let Some((response, part)) = responses.next().await {
+            match response {
+                Ok(Answer::Locks(records)) => {
+                    list.locks.extend(records.into_iter().map(|it| self.lock_info(it)));
+                }
+                Ok(_) => return Err(Error::unexpected()),
+                Err(error) if error.is_transient() => list.unreachable.push(self.span_of(&part.key())?),
+                Err(error) => return Err(error),
+            }
+            list.locks.sort_by(|one, other| one.holder.cmp(&other.holder));
+            list.is_truncated |= list.locks.len() > LISTED_LOCKS_MAX;
+            list.locks.truncate(LISTED_LOCKS_MAX);
+        }
+        Ok(list)
+    }
+
+    fn lock_info(&self, record: LockRecord) -> LockInfo {
+        let now = self.clock.wall();
+        let (age, is_stuck) = (record.age(now), record.is_stuck(now));
+        let LockRecord { held_key: HeldKey { key, holder }, key_count, .. } = record;
+        let primary = Key(holder.name.primary.clone());
+        LockInfo {
+            key: Key(key),
+            key_count,
+            holder: holder.name,
+            primary,
+            age,
+            is_stuck,
+            attempt: holder.number,
+        }
+    }
+
+    pub(crate) async fn plan_lock_resolution(&self, rebuilt: &[GroupId]) -> Result<LockPlan, Error> {
+        let LockList { locks, is_truncated, unreachable } = self.list_locks().await?;
+        let planned = join_all(locks.into_iter().map(|lock| self.plan_lock(lock, rebuilt))).await;
+        let mut locks = planned.into_iter().collect::<Result<Vec<_>, _>>()?;
+        locks.retain(|planned| planned.lock.is_stuck || planned.may_lose_atomicity);
+        Ok(LockPlan { locks, is_truncated, unreachable })
+    }
+
+    async fn plan_lock(&self, lock: LockInfo, rebuilt: &[GroupId]) -> Result<PlannedLock, Error> {
+        let (holder, deadline) = (lock.held_key().holder, self.deadline());
+        let ask = |freshness| {
+            let holder = &holder;
+            self.retry(deadline, move || self.query_decision(holder, freshness, deadline))
+        };
+        // A decision is final, so that of a surviving replica is as good as that of a quorum.
+        let decision = match join(ask(Freshness::Linearizable), ask(Freshness::Any)).await {
+            (Ok(Some(verdict)), _) | (_, Ok(Some(verdict))) => match verdict {
+                Verdict::Forgotten { .. } => LockDecision::Expired,
+                verdict if verdict.time_of(&holder).is_some() => LockDecision::Committed,
+                _ => LockDecision::Aborted,
+            },
+            (Ok(None), _) => LockDecision::Undecided,
+            (Err(error), _) if error.is_transient() => LockDecision::Unknown,
+            (Err(error), _) => return Err(error),
+        };
+        let is_rebuilt =
+            |key: &Key| self.route.group_of(&key.0).is_some_and(|group| rebuilt.contains(&group));
+        let may_lose_atomicity = match decision {
+            LockDecision::Committed => false,
+            // A rebuilt primary may have lost the commit, and may have recorded an abort since.
+            LockDecision::Aborted | LockDecision::Undecided => is_rebuilt(&lock.primary),
+            // A rebuilt secondary may hold a lock again whose commit it had applied before.
+            LockDecision::Expired => is_rebuilt(&lock.primary) || is_rebuilt(&lock.key),
+            LockDecision::Unknown => true,
+        };
+        Ok(PlannedLock { lock, decision, may_lose_atomicity })
+    }
+
+    pub(crate) async fn resolve_locks(&self, plan: &LockPlan) -> Result<usize, Error> {
+        for locks in plan.locks.chunks(LISTED_LOCKS_MAX) {
+            join_all(locks.iter().map(|planned| self.resolve_planned(planned)))
+                .await
+                .into_iter()
+                .collect::<Result<(), _>>()?;
+        }
+        Ok(plan.locks.len())
+    }
+
+    /// Asks the primary again, because it may have returned since the plan. Discards writes without a decision only if the plan said so.
+    async fn resolve_planned(&self, planned: &PlannedLock) -> Result<(), Error> {
+        let (held_key, deadline) = (planned.lock.held_key(), self.deadline());
+        let of_quorum = self.retry(deadline, || self.abort_holder(&held_key, deadline));
+        let of_survivor =
+            self.retry(deadline, || self.query_decision(&held_key.holder, Freshness::Any, deadline));
+        let mut verdicts = join(of_quorum, of_survivor).await;
+        if mutated("recovery/survivor-ignored") {
+            verdicts.1 = Ok(None);
+        }
+        let committed = match verdicts {
+            (Ok(verdict), _) | (_, Ok(Some(verdict))) => verdict.time_of(&held_key.holder),
+            (Err(error), _) if error.is_transient() && planned.decision == LockDecision::Unknown => None,
+            (Err(error), _) => return Err(error),
+        };
+        let HeldKey { key, holder } = held_key;
+        let finish = Resolution::Finish { attempt: holder, keys: [key.clone()].into(), committed };
+        let deadline = self.deadline();
+        let send = || async {
+            let sent = self.send_with(finish.clone().into(), Step::Collect(key.clone()), deadline).await;
+            sent.map(drop).map_err(Error::of_route)
+        };
+        self.retry(deadline, send).await
+    }
+}

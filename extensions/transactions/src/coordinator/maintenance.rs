@@ -1,0 +1,145 @@
+//! The part of a sweep that concerns every replica on this host: the host's memory limits, and expired tickets and leases.
+//!
+//! The host measures its own replicas, but changes them only through their logs. All replicas of a partition therefore stay equal, and
+//! follow the host with the tightest limit.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use consensus_api::{NodeId, Time};
+use futures::future::join_all;
+
+use crate::coordinator::Coordinator;
+use crate::coordinator::jobs::{Job, Jobs};
+use crate::error::Error;
+use crate::mutation::mutated;
+use crate::protocol::{Answer, Lease, Limits, Query, Step, TabletStatus, Usage};
+use crate::route::Freshness;
+use crate::tablet::COLLECTED_BYTES_MIN;
+use crate::time::millis;
+
+/// The sequence of ticket renewals that the previous sweep found in each partition, by a key of the partition.
+pub(super) type Sequences = BTreeMap<Bytes, u64>;
+
+/// Returns the highest limit for each of `sizes` that keeps their sum within `budget`, or `None` if the sum is already within `budget`.
+fn fair_limit(mut sizes: Vec<u64>, mut budget: u64) -> Option<u64> {
+    sizes.sort_unstable();
+    for (size, count) in sizes.iter().zip((1..=sizes.len() as u64).rev()) {
+        if *size > budget / count {
+            return Some(budget / count);
+        }
+        budget -= size;
+    }
+    None
+}
+
+const fn exceeds(status: &TabletStatus, bytes_max: u64) -> bool {
+    status.history_bytes > bytes_max || status.outcome_bytes > bytes_max
+}
+
+impl Coordinator {
+    pub(crate) async fn usage(&self, key: Bytes, deadline: Time) -> Result<Usage, Error> {
+        match self.query(Query::Usage { key, now: self.wall() }, Freshness::Any, deadline).await? {
+            Answer::Usage(usage) => Ok(usage),
+            _ => Err(Error::unexpected()),
+        }
+    }
+
+    /// Checks all replicas on this host, and starts a job for each that needs a command. Returns the input of the next call.
+    pub(super) async fn maintain(self: &Arc<Self>, sequences: &Sequences, jobs: &mut Jobs) -> Sequences {
+        let Some((host, keys)) = self.route.hosted() else { return Sequences::new() };
+        let usages = join_all(keys.iter().map(|key| self.usage(key.clone(), self.short_deadline()))).await;
+        let tablets: Vec<(Bytes, Usage)> =
+            keys.into_iter().zip(usages).filter_map(|(key, usage)| Some((key, usage.ok()?))).collect();
+        let statuses = || tablets.iter().map(|(_, usage)| usage.status);
+
+        // A quarter of the budget is left for the writes until the next sweep.
+        let budget = self.config.host_retention_bytes_max / 4 * 3;
+        let mut limit =
+            fair_limit(statuses().flat_map(|it| [it.history_bytes, it.outcome_bytes]).collect(), budget);
+        if mutated("maintenance/budget-ignored") {
+            limit = None;
+        }
+        let data_bytes: u64 = statuses().map(|status| status.data_bytes + status.held_bytes).sum();
+        let is_full = self.config.host_data_bytes_max.is_some_and(|bytes_max| data_bytes > bytes_max);
+
+        for (key, usage) in &tablets {
+            if let Some(limit) = limit.filter(|limit| exceeds(&usage.status, *limit)) {
+                jobs.start(Job::Trim(key.clone()), self.clone().trim(key.clone(), limit));
+            }
+            let step =
+                self.alarm_step(host, is_full, key, usage).or_else(|| expiry_step(key, usage, sequences));
+            if let Some(step) = step {
+                let this = self.clone();
+                jobs.start(
+                    Job::Maintain(key.clone()),
+                    async move { _ = this.send(step, this.deadline()).await },
+                );
+            }
+        }
+        tablets.into_iter().map(|(key, usage)| (key, usage.sequence)).collect()
+    }
+
+    /// Returns the step that raises, renews or clears this host's alarm in a partition, if a step is due.
+    fn alarm_step(&self, host: NodeId, is_full: bool, key: &Bytes, usage: &Usage) -> Option<Step> {
+        let now = self.wall();
+        let is_due = match usage.alarms.get(&host) {
+            Some(lease) => !is_full || Lease { duration_ms: lease.duration_ms / 2, ..*lease }.is_expired(now),
+            None => is_full,
+        };
+        let lease_ms = if is_full { millis(self.config.lease()) } else { 0 };
+        is_due.then(|| Step::Alarm { key: key.clone(), host, lease_ms })
+    }
+
+    /// Collects the oldest history and outcomes of a partition until both are within `bytes_max`. One command removes a limited number.
+    async fn trim(self: Arc<Self>, key: Bytes, bytes_max: u64) {
+        let (limits, deadline) = (self.config.limits(), self.short_deadline());
+        let limits = Limits {
+            history_bytes_max: limits.history_bytes_max.min(bytes_max),
+            outcome_bytes_max: limits.outcome_bytes_max.min(bytes_max),
+            ..limits
+        };
+        // Concurrent writes keep a busy partition slightly above the limit, so the number of commands is fixed in advance.
+        let Ok(Usage { status, .. }) = self.usage(key.clone(), deadline).await else { return };
+        let excess = status.history_bytes.max(status.outcome_bytes).saturating_sub(bytes_max);
+        for _ in 0..excess.div_ceil(COLLECTED_BYTES_MIN) {
+            let is_sent = self.execute_with(Step::Collect(key.clone()), limits, deadline).await.is_ok();
+            let usage = self.usage(key.clone(), deadline).await;
+            if !is_sent || !usage.is_ok_and(|usage| exceeds(&usage.status, bytes_max)) {
+                return;
+            }
+        }
+    }
+}
+
+/// Returns the step that removes the tickets that were not renewed since the previous sweep, or the expired leases, if there are any.
+fn expiry_step(key: &Bytes, usage: &Usage, sequences: &Sequences) -> Option<Step> {
+    match sequences.get(key).zip(usage.oldest_renewal) {
+        Some((sequence, oldest)) if oldest <= *sequence => {
+            Some(Step::ExpireTickets { key: key.clone(), before: sequence.saturating_add(1) })
+        }
+        _ => usage.has_expired_lease.then(|| Step::Collect(key.clone())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use testkit::Random;
+
+    use super::*;
+
+    #[test]
+    fn fair_limit_is_highest_limit_within_budget() {
+        let mut random = Random::new(1);
+        for _ in 0..2000 {
+            let sizes: Vec<u64> = (0..random.below(8)).map(|_| random.below(100)).collect();
+            let budget = random.below(400);
+            let sum_at = |limit: u64| sizes.iter().map(|size| *size.min(&limit)).sum::<u64>();
+            match fair_limit(sizes.clone(), budget) {
+                Some(limit) => assert!(sum_at(limit) <= budget && sum_at(limit + 1) > budget, "{sizes:?}"),
+                None => assert!(sum_at(u64::MAX) <= budget, "{sizes:?}"),
+            }
+        }
+    }
+}

@@ -1,0 +1,246 @@
+//! [`Turns`]: a transaction's side of the queues of contended keys.
+//!
+//! A transaction first runs optimistically. It queues for a key that it writes if the key has a queue, and for any contended key after its
+//! second conflict. It waits between 2 runs of its closure, holds no lock meanwhile, and takes its turns in key order. So there are no
+//! deadlocks.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use consensus_api::Time;
+use futures::FutureExt;
+use futures::channel::oneshot;
+use futures::future::join_all;
+
+use crate::coordinator::key_queue::{PendingCommit, Turn, Waiter};
+use crate::coordinator::{ByGroup, Coordinator};
+use crate::error::Error;
+use crate::mutation::mutated;
+use crate::protocol::{Access, Answer, Probe, Query, TicketUse, Version, Write};
+use crate::route::Freshness;
+use crate::time::within;
+
+/// Maximum number of keys for which one transaction queues. It remains optimistic for its other keys.
+const QUEUED_KEYS_MAX: usize = 64;
+
+/// The contended keys of a transaction, and its turns. It lasts through all runs of the closure.
+#[derive(Default)]
+pub(crate) struct Turns {
+    /// The keys to queue for; true if the transaction writes the key.
+    wanted: BTreeMap<Bytes, bool>,
+    held: Vec<Turn>,
+    conflicts: u32,
+    /// True if the last run did not try to commit, because a key that it wrote has a queue.
+    is_diverted: bool,
+    /// True after a conflict during a turn. The transaction then leaves the pipeline, and keeps its turns until it has committed.
+    is_exclusive: bool,
+    /// The longest run of the closure so far.
+    run_time_max: Duration,
+}
+
+/// What a run of the closure inherits from the previous turns.
+#[derive(Default)]
+pub(crate) struct Inheritance {
+    /// The keys whose turn is held, each with its expected value.
+    values: BTreeMap<Bytes, Option<Write>>,
+    pending: Vec<Arc<PendingCommit>>,
+}
+
+impl Inheritance {
+    /// Returns the value that `key` has if the commits of the previous turns succeed.
+    pub(crate) fn value(&self, key: &Bytes) -> Option<&Write> {
+        self.values.get(key)?.as_ref()
+    }
+}
+
+/// The signals between the commit of a transaction that holds turns, and the commits before and after it.
+pub(super) struct Pipeline {
+    /// The commits whose values the transaction has inherited.
+    pub(super) predecessors: Vec<Arc<PendingCommit>>,
+    pub(super) commit: Arc<PendingCommit>,
+    pub(super) sent: Option<oneshot::Sender<()>>,
+    pub(super) committed: oneshot::Sender<()>,
+}
+
+impl Turns {
+    pub(crate) fn record_run_time(&mut self, run_time: Duration) {
+        self.run_time_max = self.run_time_max.max(run_time);
+    }
+
+    pub(crate) fn inheritance(&self) -> Inheritance {
+        Inheritance {
+            values: self.held.iter().map(|turn| (turn.ticket.key.clone(), turn.value.clone())).collect(),
+            pending: self.held.iter().flat_map(|turn| turn.pending.iter().cloned()).collect(),
+        }
+    }
+
+    /// Returns the freshness of the reads of the next run, after `tries` retries without a turn. The nearest replica is usually current.
+    /// After a failure, it may be the lagging replica that caused the failure.
+    pub(crate) fn freshness(&self, tries: u32) -> Freshness {
+        let has_failed = if self.held.is_empty() { tries > 0 } else { self.is_exclusive };
+        if has_failed { Freshness::Linearizable } else { Freshness::Any }
+    }
+
+    /// Extends `deadline` to the end of the turns. Otherwise, in an overloaded queue, every transaction would time out during its turn.
+    pub(crate) fn extend(&self, deadline: Time) -> Time {
+        self.held.iter().map(|turn| turn.expires).fold(deadline, Time::max)
+    }
+
+    /// Returns a key whose turn is held. As the primary key, it lets the commit be pipelined.
+    pub(crate) fn first_key(&self) -> Option<Bytes> {
+        self.held.first().map(|turn| turn.ticket.key.clone())
+    }
+
+    /// Gives up all turns.
+    pub(crate) fn release(&mut self) {
+        self.wanted.clear();
+        self.held.clear();
+    }
+
+    pub(super) fn tickets(&self) -> impl Iterator<Item = &TicketUse> {
+        self.held.iter().map(|turn| &turn.ticket)
+    }
+
+    pub(super) const fn is_exclusive(&self) -> bool {
+        self.is_exclusive
+    }
+
+    /// Returns the signals of a commit of `accesses`, or `None` if no turn is held.
+    pub(super) fn begin_commit(&mut self, accesses: &[Access]) -> Option<Pipeline> {
+        self.held.first()?;
+        let inheriting = self.held.iter().filter(|turn| turn.value.is_some());
+        let predecessors = inheriting.filter_map(|turn| turn.pending.last().cloned()).collect();
+        let writes = || accesses.iter().filter(|access| access.write.is_some());
+        for turn in &mut self.held {
+            if let Some(access) = writes().find(|access| access.key == turn.ticket.key) {
+                turn.value.clone_from(&access.write);
+            }
+        }
+        let ((sent, is_sent), (committed, is_committed)) = (oneshot::channel(), oneshot::channel());
+        let written = writes().map(|access| access.key.clone()).collect();
+        let commit =
+            Arc::new(PendingCommit { written, sent: is_sent.shared(), committed: is_committed.shared() });
+        Some(Pipeline { predecessors, commit, sent: Some(sent), committed })
+    }
+
+    /// Passes the turns and the written values on.
+    pub(super) fn hand_off(&mut self, pipeline: &Pipeline) {
+        for Turn { value, handoff, .. } in self.held.drain(..) {
+            drop(handoff.send((value, pipeline.commit.clone())));
+        }
+    }
+
+    /// Adds a key to queue for. Returns true if the key is new.
+    fn want(&mut self, key: &Bytes, is_write: bool) -> bool {
+        self.wanted.len() < QUEUED_KEYS_MAX && self.wanted.insert(key.clone(), is_write).is_none()
+    }
+}
+
+impl Coordinator {
+    /// Reads the newest version of `key`, after the commits of previous turns that write it.
+    pub(crate) async fn read_in_turn(
+        &self,
+        key: &Bytes,
+        inheritance: &Inheritance,
+        freshness: Freshness,
+        deadline: Time,
+    ) -> Result<Version, Error> {
+        for commit in inheritance.pending.iter().filter(|commit| commit.written.contains(key)) {
+            self.await_signal(&commit.committed).await;
+        }
+        let freshness =
+            if inheritance.values.contains_key(key) { Freshness::Linearizable } else { freshness };
+        self.read_newest(key, freshness, deadline).await
+    }
+
+    /// Waits for the commits of the previous turns. If any has failed, forgets the inherited values.
+    pub(crate) async fn await_previous_turns(&self, turns: &mut Turns) {
+        for turn in &mut turns.held {
+            for commit in std::mem::take(&mut turn.pending) {
+                if !self.await_signal(&commit.committed).await {
+                    turn.value = None;
+                }
+            }
+        }
+    }
+
+    /// Fails with [`Error::Conflict`] if a run has written a key that has a queue on this coordinator, and holds no turn for the key. The
+    /// partition would reject the commit.
+    pub(crate) fn check_queues(&self, turns: &mut Turns, accesses: &[Access]) -> Result<(), Error> {
+        for access in accesses.iter().filter(|it| it.write.is_some() && self.queues.contains(&it.key)) {
+            turns.is_diverted |= turns.want(&access.key, true);
+        }
+        if turns.is_diverted { Err(Error::Conflict) } else { Ok(()) }
+    }
+
+    /// Prepares the next run after a conflict: waits for the turns of the contended keys, or backs off if there are none.
+    pub(crate) async fn after_conflict(
+        &self,
+        turns: &mut Turns,
+        probes: &[Probe],
+        tries: &mut u32,
+        deadline: Time,
+    ) -> Result<(), Error> {
+        if self.clock.now() >= deadline {
+            return Err(Error::Conflict);
+        }
+        turns.held.iter_mut().for_each(|turn| turn.value = None);
+        if !std::mem::take(&mut turns.is_diverted) {
+            turns.conflicts = turns.conflicts.saturating_add(1);
+            turns.is_exclusive |= !turns.wanted.is_empty();
+            self.find_contended(turns, probes).await;
+        }
+        let now = self.clock.now();
+        let holds_all = turns.held.iter().filter(|turn| turn.expires > now).count() == turns.wanted.len();
+        if holds_all || !self.take_turns(turns, deadline).await? {
+            self.before_retry(Error::Conflict, tries, deadline).await?;
+        }
+        if turns.is_exclusive {
+            self.await_previous_turns(turns).await;
+        }
+        Ok(())
+    }
+
+    /// Adds the keys to queue for. A single conflict is often caused by a lagging replica, so it does not start a queue.
+    async fn find_contended(&self, turns: &mut Turns, probes: &[Probe]) {
+        if mutated("turns/nobody-queues") {
+            return;
+        }
+        let is_repeated = turns.conflicts > 1;
+        let freshness = if is_repeated { Freshness::Linearizable } else { Freshness::Any };
+        let candidates = probes.iter().filter(|probe| probe.is_write || is_repeated).cloned();
+        let groups: ByGroup<Vec<Probe>> = self.by_group(candidates, |probe| &probe.key).unwrap_or_default();
+        let query = |(_, probes)| self.query(Query::Contended(probes), freshness, self.short_deadline());
+        for answer in join_all(groups.into_iter().map(query)).await {
+            let Ok(Answer::Contended { queued, changed }) = answer else { continue };
+            for key in queued.iter().chain(changed.iter().filter(|_| is_repeated)).take(QUEUED_KEYS_MAX) {
+                probes
+                    .iter()
+                    .filter(|probe| probe.key == key)
+                    .for_each(|probe| _ = turns.want(key, probe.is_write));
+            }
+        }
+    }
+
+    /// Gives up the held turns, and waits for all wanted turns in key order. Returns false if the transaction must continue without turns.
+    async fn take_turns(&self, turns: &mut Turns, deadline: Time) -> Result<bool, Error> {
+        turns.held.clear();
+        let duration = self.config.lock_timeout + turns.run_time_max.saturating_mul(2);
+        for (key, is_writer) in turns.wanted.clone() {
+            let (grant, granted) = oneshot::channel();
+            self.queues.push(
+                &key,
+                deadline,
+                Waiter { is_writer, has_conflicted: turns.conflicts > 0, duration, grant },
+            );
+            let Ok(turn) = within(&*self.clock, deadline, granted).await.ok_or(Error::Conflict)? else {
+                turns.release();
+                return Ok(false);
+            };
+            turns.held.push(turn);
+        }
+        Ok(true)
+    }
+}
