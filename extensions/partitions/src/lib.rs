@@ -84,6 +84,7 @@ pub use statistics::PlannerReport;
 /// Runs the examples of these pages as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
+#[doc = include_str!("../../../docs/partitions-balancing.md")]
 #[doc = include_str!("../../../docs/partitions.md")]
 mod pages {}
 

@@ -8,6 +8,7 @@ use consensus_api::{GroupId, NodeId};
 
 use crate::map::Map;
 use crate::map::plan::Move;
+use crate::mutation::mutated;
 use crate::planner::history::Subject;
 
 /// A change to the cluster.
@@ -81,7 +82,9 @@ impl Decisions {
     }
 
     pub(super) fn has_action_for(&self, group: GroupId) -> bool {
-        self.groups.contains(&group)
+        let mut has_action = self.groups.contains(&group);
+        has_action &= !mutated("planner/two-actions-in-a-group");
+        has_action
     }
 
     /// Records a reason. Only the first reason of each kind is kept, as an example, because thousands of groups may wait.

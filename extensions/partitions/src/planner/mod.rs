@@ -20,7 +20,7 @@ pub(crate) mod plan;
 pub(crate) mod procedures;
 mod replicas;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use std::cmp::Reverse;
 

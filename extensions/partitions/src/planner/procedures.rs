@@ -1,7 +1,6 @@
 //! The procedures by which the planner acts on groups that have no replica on its own host.
 
-use consensus_api::{GroupId, Index, NodeId};
-use node::ReadLevel;
+use consensus_api::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
@@ -9,7 +8,7 @@ use crate::key::Key;
 use crate::partition::Partition;
 use crate::router::Router;
 use crate::rpc::procedure::Procedure;
-use crate::shard::Shard;
+use crate::shard::size::split_key;
 
 /// Makes the receiving host the leader of the group. The request goes to the new leader, so a dead target never pauses the group's writes.
 #[derive(Serialize, Deserialize)]
@@ -59,7 +58,7 @@ impl<S: Partition> Procedure<S> for ChooseSplitKey {
     async fn serve(self, router: &Router<S>) -> Result<Option<Key>, Error> {
         let (context, Self(group)) = (&*router.context, self);
         let replica = context.replica(group).ok_or_else(|| no_replica(context.id, group))?;
-        Ok(replica.read_at(ReadLevel::AtLeast(Index::ZERO), |_: &Shard<S>| None).await?)
+        split_key(&replica).await
     }
 }
 

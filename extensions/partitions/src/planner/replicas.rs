@@ -15,9 +15,9 @@ use crate::planner::decision::{Action, Decisions, Wait};
 use crate::report::HostState;
 
 /// Minimum weight of a replica, in bytes. A replica weighs its size, so small replicas and replicas without a size are balanced by count.
-pub(super) const WEIGHT_BYTES_MIN: u64 = 1 << 20;
+const WEIGHT_BYTES_MIN: u64 = 1 << 20;
 /// Difference between 2 loads that causes no move, in percent of the mean bytes per host. Sizes that fluctuate by less move nothing back.
-pub(super) const TOLERANCE_PERCENT: u128 = 5;
+const TOLERANCE_PERCENT: u128 = 5;
 
 /// The extent of a draft.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -91,6 +91,9 @@ impl<'a> Draft<'a> {
 
     /// Moves replicas from zones that have several replicas of a group to zones that have fewer.
     pub(super) fn spread(&mut self) {
+        if mutated("planner/spread-omitted") {
+            return;
+        }
         for (group, _) in self.cluster.map.groups() {
             while let Some(step) = self.spreading_move(group) {
                 if !self.try_move(step) {

@@ -90,18 +90,17 @@ impl Samples<'_> {
         let rate = |count: fn(&ReplicaSample) -> u64| {
             samples.clone().fold(0.0, |sum, (sample, seconds)| sum + count(sample) as f64 / seconds)
         };
-        let usages = samples.clone().filter_map(|(sample, _)| Some((sample.applied, sample.usage?)));
-        let usage = usages.max_by_key(|(applied, _)| *applied).map(|(_, usage)| usage);
+        let sizes = samples.clone().filter_map(|(sample, _)| Some((sample.applied, sample.bytes?)));
         PartitionReport {
             span: entry.span.clone(),
             split: entry
                 .split
                 .as_ref()
                 .map(|it| SplitReport { at: it.at.clone(), group: self.group(it.group) }),
-            bytes: usage.and_then(|usage| usage.bytes),
+            bytes: sizes.max().map(|(_, bytes)| bytes),
             writes_per_second: rate(|sample| sample.requests.writes),
             reads_per_second: rate(|sample| sample.requests.reads),
-            stuck_locks: usage.map_or(0, |usage| usage.stuck_locks),
+            stuck_locks: samples.clone().map(|(sample, _)| sample.stuck_locks).max().unwrap_or_default(),
             group,
         }
     }
@@ -118,7 +117,6 @@ impl Samples<'_> {
             None => hosts.iter().copied().filter(|host| !is_joining(host)).collect(),
         };
         hosts.extend(&voters);
-        let commit = samples.iter().map(|sample| sample.commit).max().unwrap_or_default();
         let replica = |host: NodeId| {
             let sample = self.sample(host, id);
             let (role, problem) = match sample {
@@ -132,7 +130,7 @@ impl Samples<'_> {
                 is_voter: voters.contains(&host),
                 is_joining: is_joining(&host),
                 is_leaving: placement.is_some_and(|it| it.leaving().contains(&host)),
-                lag_entries: sample.map(|sample| commit.0.saturating_sub(sample.applied.0)),
+                lag_entries: sample.map(|sample| lag_of(host, sample, &samples)),
                 problem,
             }
         };
@@ -170,6 +168,15 @@ impl Samples<'_> {
             GroupHealth::Healthy
         }
     }
+}
+
+/// Returns the number of committed entries that the replica on `host` has not applied, or not stored. A replica applies entries from
+/// memory, so only the leader notices that its disk hangs.
+fn lag_of(host: NodeId, own: &ReplicaSample, samples: &[&ReplicaSample]) -> u64 {
+    let unapplied = samples.iter().map(|sample| sample.commit.0.saturating_sub(own.applied.0));
+    let current = samples.iter().filter(|sample| sample.generation >= own.generation);
+    let unsynced = current.flat_map(|sample| &sample.unsynced).filter(|(peer, _)| *peer == host);
+    unapplied.chain(unsynced.map(|(_, entries)| *entries)).max().unwrap_or_default()
 }
 
 /// Returns the leader of the highest generation that any replica knows, unless that leader itself reports another role.

@@ -3,6 +3,8 @@
 mod assemble;
 mod collect;
 pub(crate) mod sample;
+#[cfg(test)]
+mod tests;
 
 use std::fmt;
 
@@ -148,7 +150,7 @@ pub struct ReplicaReport {
     pub is_joining: bool,
     /// True if the replica is the source of a move in progress.
     pub is_leaving: bool,
-    /// Number of committed entries that the replica has not applied. Under load, this includes the entries that were committed while the
+    /// Number of committed entries that the replica has not applied or not stored. Under load, this includes the entries that were committed while the
     /// report was collected. `None` if the replica has not reported.
     pub lag_entries: Option<u64>,
     /// The reason why the replica is [down](ReplicaRole::Down).

@@ -6,8 +6,8 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use consensus_api::{Generation, GroupId, Index, NodeId, Role};
+use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use futures::{FutureExt, StreamExt};
 use node::{Node, ReadLevel, Status};
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +18,7 @@ use crate::report::ReplicaRole;
 use crate::router::Router;
 use crate::rpc::procedure::Procedure;
 use crate::shard::Shard;
+use crate::shard::size::size_bytes;
 use crate::statistics::{PlannerReport, Requests};
 use crate::timer::{sleep, unless};
 
@@ -59,14 +60,10 @@ pub(super) struct ReplicaSample {
     pub(super) applied: Index,
     /// The voters. During a membership change, these are the old voters and the new voters.
     pub(super) voters: Vec<NodeId>,
+    /// On a leader, the members that have not stored all committed entries, each with the number of missing entries.
+    pub(super) unsynced: Vec<(NodeId, u64)>,
     pub(super) problem: Option<String>,
     pub(super) requests: Requests,
-    pub(super) usage: Option<Usage>,
-}
-
-/// The statistics of a partition's state machine.
-#[derive(Clone, Copy, Serialize, Deserialize)]
-pub(super) struct Usage {
     pub(super) bytes: Option<u64>,
     pub(super) stuck_locks: u64,
 }
@@ -90,7 +87,22 @@ impl ReplicaSample {
         };
         let outgoing = membership.outgoing().iter().filter(|voter| !membership.voters().contains(voter));
         let voters = membership.voters().iter().chain(outgoing).copied().collect();
-        Self { group, role, generation, leader, commit, applied, voters, problem, requests, usage: None }
+        let behind = status.peers.iter().filter(|peer| peer.matched < commit);
+        let unsynced = behind.map(|peer| (peer.peer, commit.0 - peer.matched.0)).collect();
+        Self {
+            group,
+            role,
+            generation,
+            leader,
+            commit,
+            applied,
+            voters,
+            unsynced,
+            problem,
+            requests,
+            bytes: None,
+            stuck_locks: 0,
+        }
     }
 }
 
@@ -113,7 +125,7 @@ impl<S: Partition> Procedure<S> for Sample {
             ReplicaSample::of(group, status, requests.get(&group).copied().unwrap_or_default())
         };
         let mut samples: Vec<_> = replicas.iter().map(|(group, it)| sample(*group, it.status())).collect();
-        read_usage(context, &replicas, &mut samples, self.with_sizes).await;
+        read_states(context, &replicas, &mut samples, self.with_sizes).await;
         let mut page = Page { period, replicas: samples, next, ..Page::default() };
         if self.first == GroupId::ZERO {
             page.replicas.insert(0, sample(GroupId::ZERO, context.map_replica.status()));
@@ -136,28 +148,26 @@ impl Page {
     }
 }
 
-/// Reads the usage of the replicas that do not follow another leader. Skips the state machines that are busy for longer than `probe_timeout`.
-async fn read_usage<S: Partition>(
+/// Reads the stuck locks and the sizes of the replicas that do not follow another leader. Omits the values that take longer than
+/// `probe_timeout`, so that a busy state machine does not hide the state of the others.
+async fn read_states<S: Partition>(
     context: &HostContext<S>,
     replicas: &[(GroupId, Node<Shard<S>>)],
     samples: &mut [ReplicaSample],
     with_sizes: bool,
 ) {
-    let now = context.clock.wall();
-    let mut reads = FuturesUnordered::new();
-    for (position, ((_, replica), sample)) in replicas.iter().zip(&*samples).enumerate() {
-        if sample.problem.is_none() && sample.leader.is_none_or(|leader| leader == context.id) {
-            let usage = move |_: &Shard<S>| Usage { bytes: None, stuck_locks: 0 };
-            let _ = (now, with_sizes);
-            reads.push(
-                replica.read_at(ReadLevel::AtLeast(Index::ZERO), usage).map(move |usage| (position, usage)),
-            );
+    let (now, wall) = (context.clock.now(), context.clock.wall());
+    let is_read =
+        |sample: &ReplicaSample| sample.problem.is_none() && sample.leader.is_none_or(|it| it == context.id);
+    let selected = replicas.iter().zip(samples).filter(|(_, sample)| is_read(sample));
+    let reads = selected.map(|((_, replica), sample)| async move {
+        let locks =
+            replica.read_at(ReadLevel::AtLeast(Index::ZERO), move |shard| shard.state().stuck_locks(wall));
+        sample.stuck_locks = locks.await.unwrap_or_default();
+        if with_sizes {
+            sample.bytes = size_bytes(replica, now).await.ok();
         }
-    }
-    let record = async {
-        while let Some((position, usage)) = reads.next().await {
-            samples[position].usage = usage.ok();
-        }
-    };
-    unless(sleep(&*context.clock, context.config.probe_timeout), record).await;
+    });
+    let reads: FuturesUnordered<_> = reads.collect();
+    unless(sleep(&*context.clock, context.config.probe_timeout), reads.count()).await;
 }

@@ -85,7 +85,6 @@ impl<S: Partition> Shard<S> {
         self.version
     }
 
-    #[allow(dead_code, reason = "the report is not written yet")]
     pub(crate) const fn state(&self) -> &S {
         &self.state
     }

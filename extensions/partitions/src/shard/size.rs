@@ -21,7 +21,6 @@ const PAGES_MIN: u64 = 32;
 const LOCAL: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 
 /// Returns the approximate size of the replica's state in bytes. Needs no leader.
-#[allow(dead_code, reason = "the report is not written yet")]
 pub(crate) async fn size_bytes<S: Partition>(replica: &Node<Shard<S>>, now: Time) -> Result<u64, Error> {
     let read = move |shard: &Shard<S>| {
         if let Some(bytes) = shard.state.size_bytes().or_else(|| shard.usage.cached_bytes(now)) {
@@ -44,7 +43,6 @@ pub(crate) async fn size_bytes<S: Partition>(replica: &Node<Shard<S>>, now: Time
 }
 
 /// Returns a key near the middle at which the replica's range can split, or `None` if no such key is known. Needs no leader.
-#[allow(dead_code, reason = "the planner is not written yet")]
 pub(crate) async fn split_key<S: Partition>(replica: &Node<Shard<S>>) -> Result<Option<Key>, Error> {
     let read = |shard: &Shard<S>| -> Result<_, Failure> {
         let Some(span) = shard.metadata.served().filter(|span| span.range().is_some()) else {

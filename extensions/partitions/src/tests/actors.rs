@@ -160,6 +160,12 @@ impl Actor {
         }
     }
 
+    fn record_planner_actions(&self) {
+        let Some(planner) = self.partitions.context().statistics.planner().clone() else { return };
+        let counts = [planner.transfers, planner.moves, planner.splits, planner.replacements];
+        self.history().planner_actions.iter_mut().zip(counts).for_each(|(has, count)| *has |= count > 0);
+    }
+
     async fn sleep_and_continue(&self, random: &mut Random, millis_max: u64) -> bool {
         self.process.sleep(Duration::from_millis(random.between(1, millis_max))).await;
         while self.fault_state.are_clients_paused() {
@@ -182,6 +188,7 @@ impl Actor {
             }
             self.history().record_map(self.partitions.map());
             self.audit_logs();
+            self.record_planner_actions();
         }
     }
 

@@ -7,9 +7,9 @@ use std::path::Path;
 use quorate::{MultiPaxos, Raft};
 
 use super::properties::{self, Property};
-use super::scripted;
 use super::world::Violations;
-use crate::mutation;
+use super::{balancing, reports, scripted};
+use crate::{mutation, planner};
 
 /// A bug, the property that it violates, and the script that exposes it.
 type Bug = (&'static str, Property, fn() -> Violations);
@@ -29,25 +29,13 @@ const BUGS: &[Bug] = &[
     ("reconciler/released-too-early", properties::CONVERGES, scripted::split_under_load::<Raft>),
     ("reconciler/old-replica-promoted", properties::LOG_RETAINED, scripted::late_map),
     ("reconciler/settled-at-once", properties::CONVERGES, scripted::last_copy::<Raft>),
+    ("planner/leaders-exchanged", properties::BALANCED, balancing::rolling_restart::<Raft>),
+    ("planner/moves-in-progress-ignored", properties::MOVES_LIMITED, balancing::new_host::<Raft>),
+    ("report/dead-voter-counted", properties::REPORTS_FAULTS, reports::dead_hosts::<Raft>),
 ];
 
 /// The bugs that only the tests in `map::tests` catch.
 const BUGS_OF_THE_MAP: &[&str] = &["map/open-group-given-up"];
-
-/// The bugs that the tests of the planner and of the report catch.
-const BUGS_OF_THE_PLANNER: &[&str] = &[
-    "planner/all-dead-hosts-replaced",
-    "planner/dead-host-gets-replicas",
-    "planner/host-replaced-at-once",
-    "planner/leaders-exchanged",
-    "planner/moves-in-progress-ignored",
-    "planner/rank-ignored",
-    "planner/replicas-exchanged",
-    "planner/unhealthy-group-balanced",
-    "planner/unhealthy-range-split",
-    "planner/zones-ignored",
-    "report/dead-voter-counted",
-];
 
 /// The bugs that only the tests in `shard` and `storages` catch.
 const BUGS_OF_THE_SHARD: &[&str] = &[
@@ -87,7 +75,7 @@ fn bug_list_covers_all_properties_and_mutations() {
         .map(|bug| &bug.0)
         .chain(BUGS_OF_THE_MAP)
         .chain(BUGS_OF_THE_SHARD)
-        .chain(BUGS_OF_THE_PLANNER);
+        .chain(planner::tests::properties::BUGS.iter().map(|bug| &bug.0));
     assert_eq!(in_code, listed.map(|bug| (*bug).to_owned()).collect());
 }
 

@@ -4,6 +4,7 @@
 //! one seed, and `QUORATE_TELL=1` prints the events.
 
 mod actors;
+mod balancing;
 mod bugs;
 #[path = "../../../../tests/groups/files.rs"]
 mod files;
@@ -11,6 +12,7 @@ mod hosts;
 mod nemesis;
 pub(crate) mod properties;
 mod redundancy;
+mod reports;
 mod scripted;
 pub(crate) mod table;
 mod votes;
@@ -25,7 +27,7 @@ use self::world::{ClusterSpec, SECOND, TestEngine, Violations, World};
 use crate::{Map, Partition, Partitions};
 
 /// Returns the seeds given by `QUORATE_SEED` and `QUORATE_SEEDS`, or `usual` if neither is set.
-fn seeds(usual: Range<u64>) -> Range<u64> {
+pub(crate) fn seeds(usual: Range<u64>) -> Range<u64> {
     let number = |name| std::env::var(name).ok().map(|number| number.parse::<u64>().unwrap());
     match (number("QUORATE_SEED"), number("QUORATE_SEEDS")) {
         (None, None) => usual,

@@ -22,8 +22,21 @@ pub(crate) const VOTES: Property =
     "a replica starts with the last vote that it has made durable, or a later vote";
 pub(crate) const CONVERGES: Property =
     "after the faults every change completes, and replicas are on the hosts that the map assigns";
-pub(crate) const ALL: [Property; 7] =
-    [LINEARIZABLE, ONCE, ONE_PARTITION, ONE_GROUP, LOG_RETAINED, VOTES, CONVERGES];
+pub(crate) const BALANCED: Property = "after the faults the planner reaches its goal, and stops";
+pub(crate) const MOVES_LIMITED: Property = "the planner keeps the moves in progress at its limit";
+pub(crate) const REPORTS_FAULTS: Property = "a report shows the health of each group";
+pub(crate) const ALL: [Property; 10] = [
+    LINEARIZABLE,
+    ONCE,
+    ONE_PARTITION,
+    ONE_GROUP,
+    LOG_RETAINED,
+    VOTES,
+    CONVERGES,
+    BALANCED,
+    MOVES_LIMITED,
+    REPORTS_FAULTS,
+];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum WriteOutcome {
@@ -49,6 +62,8 @@ pub(crate) struct History {
     pub(crate) votes_by_replica: VotesByReplica,
     /// The group of each replica that was restarted after it had voted.
     pub(crate) voters_restarted: Vec<GroupId>,
+    /// Whether a planner has completed a transfer, a move, a split and a replacement.
+    pub(crate) planner_actions: [bool; 4],
     /// The first violation of each property.
     pub(crate) broken: BTreeMap<Property, String>,
     /// True once clients and operators should stop.

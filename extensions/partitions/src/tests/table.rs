@@ -10,6 +10,11 @@ use crate::{Key, KeyRange, Partition};
 /// The value that sets a timer, which appends 0 to the key.
 pub(crate) const DUE: u64 = 0xd0e0_d0e0_d0e0_d0e0;
 
+/// The size that a table reports for each value. It is large, so that the planner balances small tables by size.
+pub(crate) const VALUE_BYTES: u64 = 1 << 20;
+/// The key whose values count as stuck locks.
+pub(crate) const STUCK: &str = "stuck";
+
 pub(crate) type Rows = BTreeMap<Key, Vec<u64>>;
 
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -77,6 +82,18 @@ impl Partition for Table {
             Lookup::Last(key) => Some(key),
             Lookup::Rows(_) => None,
         }
+    }
+
+    fn stuck_locks(&self, _: LogTime) -> u64 {
+        self.0.get(STUCK.as_bytes()).map_or(0, Vec::len) as u64
+    }
+
+    fn size_bytes(&self) -> Option<u64> {
+        Some(self.0.values().map(|values| values.len() as u64 * VALUE_BYTES).sum())
+    }
+
+    fn split_key(&self) -> Option<Key> {
+        self.0.keys().nth(self.0.len() / 2).filter(|_| self.0.len() > 1).cloned()
     }
 
     fn split_off(&mut self, at: &[u8]) -> Self {

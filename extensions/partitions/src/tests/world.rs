@@ -17,7 +17,7 @@ use super::nemesis::FaultState;
 use super::properties::{CONVERGES, History, Property};
 use super::votes::VoteChecker;
 use crate::map::placement::Stage;
-use crate::{Error, Key, Map, Partitions, PartitionsConfig};
+use crate::{Error, Key, Map, Partitions, PartitionsConfig, PlannerConfig};
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 /// Timeout for convergence. Longer than the interval of membership audits plus the timeouts that follow an audit.
@@ -51,12 +51,24 @@ pub(crate) struct ClusterSpec {
     pub(crate) slots: Option<u32>,
     pub(crate) has_clients: bool,
     pub(crate) has_operators: bool,
+    /// Changes the default options of the planner.
+    pub(crate) planner: fn(PlannerConfig) -> PlannerConfig,
+    /// Changes the options of a host's groups.
+    pub(crate) group_config: fn(NodeId, NodeConfig) -> NodeConfig,
 }
 
 impl ClusterSpec {
     /// Returns a cluster without background clients or operators.
     pub(crate) const fn quiet(hosts: u64) -> Self {
-        Self { hosts, first_hosts: hosts, slots: None, has_clients: false, has_operators: false }
+        Self {
+            hosts,
+            first_hosts: hosts,
+            slots: None,
+            has_clients: false,
+            has_operators: false,
+            planner: |config| config,
+            group_config: |_, config| config,
+        }
     }
 
     pub(crate) const fn busy(hosts: u64) -> Self {
@@ -82,6 +94,7 @@ impl World {
             async move {
                 // Short logs make a lagging replica need a snapshot, and small chunks make a split take many steps.
                 let groups = NodeConfig::default().snapshot_every_entries(12).keep_bytes(0);
+                let groups = (spec.group_config)(process.id(), groups);
                 let map = Arc::new(OnceLock::new());
                 let (storage, transport) = (
                     fault_state.replica_faults.wrap(&process, storage),
@@ -96,8 +109,8 @@ impl World {
                 fault_state.apply_log_loss(&host).await?;
                 let builder =
                     Partitions::open(&host).engine_options(E::options()).hosts(1..=spec.first_hosts);
-                let builder =
-                    builder.config(PartitionsConfig::default().piece_bytes_max(8).inflight_pieces_max(2));
+                let config = PartitionsConfig::default().planner((spec.planner)(PlannerConfig::default()));
+                let builder = builder.config(config.piece_bytes_max(8).inflight_pieces_max(2));
                 let builder = match spec.slots {
                     _ if process.id().0 > spec.first_hosts => builder.join(),
                     Some(slots) => builder.by_hash(slots),
