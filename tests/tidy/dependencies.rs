@@ -45,7 +45,11 @@ const ALLOWED: [(&str, &[&str], &[&str]); 19] = [
     ),
     ("quorate-load", &[], &[]),
     ("quorate-program", &["quorate-consensus-api"], &[]),
-    ("quorate-status-page", &["quorate-consensus-api", "quorate-credentials", "quorate-node"], &[]),
+    (
+        "quorate-status-page",
+        &["quorate-consensus-api", "quorate-credentials", "quorate-node", "quorate-partitions"],
+        &[],
+    ),
     ("quorate-testkit", &["quorate-consensus-api", "quorate-node"], &[]),
     (
         "quorate",

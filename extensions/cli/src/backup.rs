@@ -14,7 +14,7 @@ use quorate::admin::AdminClient;
 use quorate::backup::BackupInfo;
 use serde_json::{Value, json};
 use tokio::fs::File;
-use tokio::io::{self, AsyncRead, AsyncSeekExt, AsyncWrite, ReadBuf, duplex};
+use tokio::io::{self, AsyncRead, AsyncSeek, AsyncSeekExt, AsyncWrite, ReadBuf, duplex};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
@@ -27,7 +27,7 @@ use crate::target;
 use crate::text::printable;
 
 /// Returns whether `file` stands for standard input or standard output.
-fn is_stream(file: &Path) -> bool {
+pub(crate) fn is_stream(file: &Path) -> bool {
     file.as_os_str() == "-"
 }
 
@@ -48,8 +48,7 @@ fn open_stream(stream: impl AsFd + IsTerminal, remedy: &str) -> Result<File, Str
     Ok(File::from_std(duplicate.into()))
 }
 
-/// Writes a backup to standard output if `file` is `-`. Otherwise writes it to a temporary file beside `file`, and renames that once the
-/// backup is complete and synced.
+/// Takes a backup, and writes it to `file`.
 pub(crate) async fn write(
     admin: &AdminClient,
     file: &Path,
@@ -57,12 +56,26 @@ pub(crate) async fn write(
     is_local: bool,
     options: &Options,
 ) -> Result<(), Failure> {
+    let info =
+        store(file, overwrite, async |out, name: &str| receive(admin, is_local, out, name).await).await?;
+    let text = description(&info, file, options.group, options);
     if is_stream(file) {
-        let out = open_stream(std::io::stdout(), "redirect standard output")?;
-        let info = receive(admin, is_local, out, "standard output").await?;
         // Standard output holds only the backup. It is complete even if its description cannot be shown.
-        let _ = write!(std::io::stderr(), "{}", description(&info, file, options.group, options));
+        let _ = write!(std::io::stderr(), "{text}");
         return Ok(());
+    }
+    print(&text).map_err(Failure::after_change)
+}
+
+/// Calls `fill` with standard output if `file` is `-`. Otherwise calls `fill` with a temporary file beside `file`, and renames that file once
+/// `fill` has completed and synced it. `fill` also receives the output's name for messages.
+pub(crate) async fn store<T>(
+    file: &Path,
+    overwrite: bool,
+    fill: impl AsyncFnOnce(File, &str) -> Result<T, String>,
+) -> Result<T, String> {
+    if is_stream(file) {
+        return fill(open_stream(std::io::stdout(), "redirect standard output")?, "standard output").await;
     }
     let (destination, name) = (target::resolve(file, overwrite)?, file.display().to_string());
     let write_error = |error| write_error(&name, &error);
@@ -70,10 +83,10 @@ pub(crate) async fn write(
     let interrupted =
         interruption().map_err(|error| format!("the signal handlers cannot be installed: {error}"))?;
     let (temporary_file, temporary_path) = target::create_temporary(&destination).map_err(write_error)?;
-    let writing = receive(admin, is_local, File::from_std(temporary_file), &name);
+    let writing = fill(File::from_std(temporary_file), &name);
     let info = tokio::select! {
         info = writing => info?,
-        () = interrupted => return Err("interrupted; there is no backup".to_owned().into()),
+        () = interrupted => return Err("interrupted; there is no backup".to_owned()),
     };
     // Check again: a file may have appeared at the destination meanwhile.
     let destination = target::resolve(file, overwrite)?;
@@ -82,7 +95,7 @@ pub(crate) async fn write(
         // Makes the rename durable, if the file system and the directory's permissions allow it. The backup is in place in any case.
         let _ = directory.sync_all().await;
     }
-    print(&description(&info, file, options.group, options)).map_err(Failure::after_change)
+    Ok(info)
 }
 
 /// Takes a backup, and writes it to `out`, which messages call `name`.
@@ -106,7 +119,7 @@ async fn receive(admin: &AdminClient, is_local: bool, out: File, name: &str) -> 
     })
 }
 
-fn write_error(name: &str, error: &io::Error) -> String {
+pub(crate) fn write_error(name: &str, error: &io::Error) -> String {
     format!("the backup cannot be written to {name}: {error}")
 }
 
@@ -146,7 +159,7 @@ pub(crate) async fn open(file: &Path) -> Result<WithProgress<File>, String> {
 }
 
 /// Opens a backup so that it can be read several times. Standard input and pipes are first copied to a temporary file without a name.
-async fn open_repeatable(file: &Path) -> Result<WithProgress<File>, String> {
+pub(crate) async fn open_repeatable(file: &Path) -> Result<WithProgress<File>, String> {
     let mut from = open(file).await?;
     if !is_stream(file) && file.is_file() {
         return Ok(from);
@@ -202,8 +215,7 @@ pub(crate) async fn restore(
 }
 
 async fn send(from: &mut WithProgress<File>, node: &AdminClient) -> Result<(), Failure> {
-    from.inner.rewind().await.map_err(|error| format!("the backup cannot be read again: {error}"))?;
-    from.bar.reset();
+    from.rewind().await.map_err(|error| format!("the backup cannot be read again: {error}"))?;
     node.restore(from).await.map_err(Failure::of_change)
 }
 
@@ -301,6 +313,12 @@ fn spinner(message: &'static str) -> ProgressBar {
     bar
 }
 
+/// Awaits `work`, and meanwhile shows `message` on the terminal.
+pub(crate) async fn with_spinner<T>(message: &'static str, work: impl Future<Output = T>) -> T {
+    let _shown = WithProgress { inner: (), bar: spinner(message) };
+    work.await
+}
+
 fn bar(bytes: u64) -> ProgressBar {
     ProgressBar::new(bytes).with_style(bytes_style())
 }
@@ -315,6 +333,29 @@ fn bytes_style() -> ProgressStyle {
 pub(crate) struct WithProgress<T> {
     inner: T,
     bar: ProgressBar,
+}
+
+impl<T> WithProgress<T> {
+    /// Counts the bytes of a stream whose length is unknown.
+    pub(crate) fn counting(inner: T) -> Self {
+        let style = ProgressStyle::with_template("{spinner} {bytes}, {bytes_per_sec}");
+        Self {
+            inner,
+            bar: spinner("").with_style(style.unwrap_or_else(|_| ProgressStyle::default_spinner())),
+        }
+    }
+}
+
+impl<T: AsyncSeek + Unpin> AsyncSeek for WithProgress<T> {
+    fn start_seek(self: Pin<&mut Self>, position: io::SeekFrom) -> io::Result<()> {
+        let this = self.get_mut();
+        this.bar.reset();
+        Pin::new(&mut this.inner).start_seek(position)
+    }
+
+    fn poll_complete(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<u64>> {
+        Pin::new(&mut self.get_mut().inner).poll_complete(cx)
+    }
 }
 
 impl<T> Drop for WithProgress<T> {

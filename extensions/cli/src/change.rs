@@ -138,7 +138,7 @@ fn removal_warning(members: &Membership, id: NodeId, forced: bool, unfit_nodes: 
 }
 
 /// Asks for confirmation on the terminal if there is a `warning` and `--yes` is absent.
-fn confirm(warning: Option<&str>, options: &Options) -> Result<(), String> {
+pub(crate) fn confirm(warning: Option<&str>, options: &Options) -> Result<(), String> {
     let Some(warning) = warning.filter(|_| !options.yes) else { return Ok(()) };
     if !io::stdin().is_terminal() {
         return Err(format!("{warning} Nothing was changed; add --yes to do it."));

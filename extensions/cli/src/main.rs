@@ -9,6 +9,7 @@ mod groups;
 mod new_member;
 mod options;
 mod paced;
+mod partitions;
 mod recover;
 mod restore;
 mod status;
@@ -23,6 +24,7 @@ use std::time::Duration;
 
 use clap::CommandFactory;
 use quorate::admin::{AdminClient, Membership};
+use quorate_partitions::PartitionsAdmin;
 use serde_json::json;
 
 use failure::Failure;
@@ -81,6 +83,7 @@ async fn run(options: &Options) -> Result<(), Failure> {
             Ok(print(&String::from_utf8_lossy(&completions))?)
         }
         Command::Backup { file, check: true, .. } => Ok(backup::check(file, options).await?),
+        Command::Partitions(settings) => partitions::run(settings, options).await,
         Command::Recover(settings) => recover::run(settings, options).await,
         Command::Restore(settings) => match &settings.new.into {
             Some(into) => restore::into_directory(settings, into, options).await,
@@ -93,12 +96,7 @@ async fn run(options: &Options) -> Result<(), Failure> {
 /// Executes a command that connects to nodes.
 async fn run_on_cluster(options: &Options) -> Result<(), Failure> {
     let credentials = options.credentials.read()?;
-    let endpoints =
-        options.endpoints.iter().map(|endpoint| endpoint.trim()).filter(|endpoint| !endpoint.is_empty());
-    let endpoints: Vec<&str> = endpoints.collect();
-    if endpoints.is_empty() {
-        return Err("no node is given; name some with --endpoint HOST:PORT".to_owned().into());
-    }
+    let endpoints = options.endpoints()?;
     let client = |endpoints: &[&str]| {
         let endpoints = endpoints.iter().copied();
         AdminClient::with_credentials(options.cluster.clone(), endpoints, credentials.clone())
@@ -123,7 +121,11 @@ async fn run_on_cluster(options: &Options) -> Result<(), Failure> {
             }
             tokio::time::sleep(WATCH_INTERVAL).await;
         },
-        Command::Wait(settings) => Ok(wait::run(&endpoints, client, settings, options).await?),
+        Command::Wait(settings) => {
+            let partitions =
+                PartitionsAdmin::remote(&options.cluster, endpoints.iter().copied(), credentials.clone());
+            Ok(wait::run(&endpoints, client, &partitions, settings, options).await?)
+        }
         Command::Bench(settings) => Ok(bench::run(&endpoints, client, settings, options).await?),
         Command::Groups => Ok(groups::show(&admin.groups().await, options)?),
         Command::Members => {

@@ -46,7 +46,7 @@ pub(crate) struct Options {
     /// Print JSON, also for errors
     #[arg(long, global = true)]
     pub(crate) json: bool,
-    /// Do not ask for confirmation of a change after which the next failure would stop the cluster
+    /// Do not ask for confirmation of a change that may lose data, or after which the next failure would stop the cluster
     #[arg(short, long, global = true)]
     pub(crate) yes: bool,
     #[command(subcommand)]
@@ -54,6 +54,17 @@ pub(crate) struct Options {
 }
 
 impl Options {
+    /// Returns the endpoints. Fails if there is no endpoint.
+    pub(crate) fn endpoints(&self) -> Result<Vec<&str>, String> {
+        let endpoints =
+            self.endpoints.iter().map(|endpoint| endpoint.trim()).filter(|endpoint| !endpoint.is_empty());
+        let endpoints: Vec<&str> = endpoints.collect();
+        if endpoints.is_empty() {
+            return Err("no node is given; name some with --endpoint HOST:PORT".to_owned());
+        }
+        Ok(endpoints)
+    }
+
     /// Returns the start of a command line that addresses the same group.
     pub(crate) fn program(&self) -> String {
         self.group.map_or_else(|| "quorate".to_owned(), |group| format!("quorate --group {group}"))
@@ -88,6 +99,8 @@ pub(crate) enum Command {
     Watch,
     /// List the groups of the hosts, with the leader of each
     Groups,
+    /// Show the hosts and the partitions; with a subcommand, split, move, back up or recover partitions
+    Partitions(crate::partitions::Settings),
     /// List the members, according to the leader
     Members,
     /// Add a running node that waits to join, and make it a voter once it has caught up

@@ -6,6 +6,7 @@ use clap::Args;
 use quorate::NodeId;
 use quorate::admin::AdminClient;
 use quorate::health::{Health, ProblemKind};
+use quorate_partitions::{PartitionsAdmin, Report};
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -32,13 +33,20 @@ pub(crate) struct Settings {
 pub(crate) async fn run(
     endpoints: &[&str],
     connect: impl Fn(&[&str]) -> AdminClient,
+    partitions: &PartitionsAdmin,
     settings: &Settings,
     options: &Options,
 ) -> Result<(), String> {
-    let (start, mut shown) = (Instant::now(), None);
+    let (start, mut shown, mut report) = (Instant::now(), None, None);
     loop {
         let survey = ClusterSurvey::run(endpoints, &connect).await;
-        let Some(obstacle) = obstacle(&survey, settings.id)? else { break };
+        let obstacle = match obstacle(&survey, settings.id)? {
+            None if may_have_partitions(&survey, options) => {
+                partition_obstacle(partitions, settings.id, &mut report).await
+            }
+            obstacle => obstacle,
+        };
+        let Some(obstacle) = obstacle else { break };
         let problems = survey.health.iter().flat_map(|health| &health.problems);
         let reason = problems
             .clone()
@@ -85,6 +93,42 @@ fn obstacle(survey: &ClusterSurvey, node: Option<NodeId>) -> Result<Option<Strin
         Some(node) => (!health.can_stop(node))
             .then(|| format!("without node {node}, no majority of the voters could serve")),
     })
+}
+
+/// Returns true if the command addresses group 0, and an endpoint runs a release that can report on partitions.
+fn may_have_partitions(survey: &ClusterSurvey, options: &Options) -> bool {
+    let mut nodes = survey.endpoints.iter().filter_map(|(_, state)| state.as_ref().ok());
+    options.group.is_none_or(|group| group == 0)
+        && nodes.any(|node| {
+            node.health.member(node.status.node).and_then(|it| it.report()?.version.as_ref()).is_some()
+        })
+}
+
+/// Returns the reason to keep waiting for the partitions. The problems of a health check may be some seconds old, so this asks all hosts.
+/// `earlier` keeps the previous report, whose commit indexes the replicas must have reached.
+async fn partition_obstacle(
+    partitions: &PartitionsAdmin,
+    host: Option<NodeId>,
+    earlier: &mut Option<Report>,
+) -> Option<String> {
+    let report = match partitions.report_if_partitioned().await {
+        Ok(report) => report?,
+        Err(error) => return Some(printable(&format!("the partitions cannot be checked: {error}"))),
+    };
+    let baseline = earlier.as_ref().unwrap_or(&report);
+    let obstacle = match host {
+        Some(host) => report.depending_on(host, baseline).first().map(|group| {
+            format!("without host {host}, group {group} would have no majority of voters that have caught up")
+        }),
+        None => report.problems().first().map(|problem| printable(&problem.cause)).or_else(|| {
+            report
+                .lagging(baseline)
+                .first()
+                .map(|group| format!("a voter of group {group} has not caught up"))
+        }),
+    };
+    *earlier = Some(report);
+    obstacle
 }
 
 fn has_problem(health: &Health, kind: ProblemKind, node: Option<NodeId>) -> bool {

@@ -23,7 +23,7 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// The description of an image. Backups and logs store this struct.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Image {
+pub struct Image {
     /// The keys that the image covers.
     pub(crate) span: Span,
     /// The version of the user's state machine that the chunks need.

@@ -13,6 +13,8 @@
 //! | `remote` | Clients in other processes, and their service on the client port. |
 //! | `directories` | The databases of partitions on disk. |
 //! | `export`, `import` | The image of a partition, for backups. |
+//! | `admin` | The requests of operators, in the same process or on the client port. |
+//! | [`backup`] | The format of a backup, and the steps of a restore. |
 //! | `replica_manager` | Starting and removing the replicas of this host. |
 //! | `reconciler` | Executing the steps of splits and moves. |
 //! | `report`, `statistics` | Collecting the state of all hosts and replicas. |
@@ -26,7 +28,9 @@
 //!   restart.
 //! * **Recorded first.** A split or a move is in the map before its first step, and any host may repeat any step.
 
+mod admin;
 mod any_replica;
+pub mod backup;
 mod builder;
 mod chunks;
 mod config;
@@ -34,11 +38,9 @@ mod context;
 mod directories;
 mod disk_partition;
 mod error;
-#[allow(dead_code, reason = "backups are not written yet")]
 mod export;
 mod handle;
 mod image;
-#[allow(dead_code, reason = "backups are not written yet")]
 mod import;
 mod key;
 mod map;
@@ -59,6 +61,7 @@ mod statistics;
 mod tests;
 mod timer;
 
+pub use admin::PartitionsAdmin;
 pub use builder::PartitionsBuilder;
 pub use config::{PartitionsConfig, PlannerConfig};
 pub use disk_partition::{DiskPartition, Page};

@@ -26,6 +26,10 @@ use crate::key::Key;
     note = "implement `Partition` for it: `keys`, `query_keys` and `split_off`"
 )]
 pub trait Partition: Queryable + Sized {
+    /// True for the state machine of a table, whose transactions span partitions. A backup of its single partitions would be inconsistent.
+    #[doc(hidden)]
+    const IS_TABLE: bool = false;
+
     /// Returns the keys of a command: one key, or several keys of the same partition.
     fn keys(command: &Self::Command) -> impl IntoIterator<Item = impl AsRef<[u8]>>;
 

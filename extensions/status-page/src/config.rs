@@ -66,7 +66,7 @@ impl StatusPageConfig {
         address: impl ToSocketAddrs,
         node: Node<S, D>,
     ) -> io::Result<StatusPage> {
-        StatusPage::open_for_source(self, address, Arc::new(node)).await
+        StatusPage::open_for_source(self, address, Arc::new(node), None).await
     }
 
     fn check_consistency(&self) -> Result<(), OptionError> {

@@ -16,6 +16,9 @@
 //! | `/ready` | 200 while the node can serve linearizable requests, else 503 with the reason |
 //! | `/metrics` | Prometheus' text format |
 //! | `/status.json` | the page's data as JSON; the crate's README lists the fields |
+//! | `/partitions.json` | the hosts and partitions as JSON, on a host with partitions |
+//!
+//! The feature `partitions` adds `StatusPageConfig::open_for_partitions`, for a host of `quorate-partitions`.
 //!
 //! All paths are read-only, and open to any client that reaches the port. With a [`PagePassword`], unauthenticated clients learn only
 //! whether the node is healthy and ready, without the causes. [`PageTls`] encrypts the connections.
@@ -27,6 +30,8 @@ mod config;
 mod members;
 mod metrics;
 mod page_tls;
+#[cfg(feature = "partitions")]
+mod partitions;
 mod password;
 mod problems;
 mod report;
@@ -40,6 +45,8 @@ mod waiting;
 pub use config::{MetricsText, StatusPageConfig};
 pub use members::{Connection, Member};
 pub use page_tls::PageTls;
+#[cfg(feature = "partitions")]
+pub use partitions::{GroupRow, HostRow, PartitionRow, PartitionTable, ReplicaRow};
 pub use password::PagePassword;
 pub use problems::{Problem, Remedy, Severity, problems};
 pub use report::Report;

@@ -7,14 +7,16 @@ use consensus_api::{ConnectionState, Role};
 use node::{Health, MetricFamily, Status};
 
 use crate::config::{MetricsText, StatusPageConfig};
+use crate::source::Gauge;
 
 /// Returns the exporter's output, followed by the metrics that `docs/monitoring.md` lists. Omits a metric that the exporter already has,
 /// because a name may occur only once.
-pub(crate) fn render(
+pub(crate) fn render<'a>(
     cluster: &str,
     status: &Status,
     health: &Health,
     families: &[MetricFamily],
+    partition_gauges: impl Iterator<Item = &'a Gauge>,
     config: &StatusPageConfig,
 ) -> String {
     let exported = config.metrics.as_ref().map(MetricsText::render).unwrap_or_default();
@@ -22,6 +24,10 @@ pub(crate) fn render(
         Exposition::new(&exported, format!("cluster=\"{}\",node=\"{}\"", escaped(cluster), status.node));
     append_status(&mut page, status);
     for gauge in health.gauges() {
+        let samples = gauge.samples.iter().map(|(labels, value)| ("", joined(labels), value));
+        page.append(gauge.name, "gauge", gauge.help, samples);
+    }
+    for gauge in partition_gauges {
         let samples = gauge.samples.iter().map(|(labels, value)| ("", joined(labels), value));
         page.append(gauge.name, "gauge", gauge.help, samples);
     }

@@ -36,6 +36,8 @@ pub struct Report {
     warning_times_ms: Vec<Option<u64>>,
     checked_at_ms: u64,
     refresh_seconds: f64,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    has_partitions: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Debug)]
@@ -98,7 +100,13 @@ impl Report {
             warning_times_ms: health.warnings.iter().map(|(at, _)| Some(at.0).filter(|at| *at > 0)).collect(),
             checked_at_ms: health.checked_at.0,
             refresh_seconds: config.refresh_every.as_secs_f64(),
+            has_partitions: false,
         }
+    }
+
+    /// Tells the page whether `/partitions.json` exists.
+    pub(crate) fn with_partitions(self, has_partitions: bool) -> Self {
+        Self { has_partitions, ..self }
     }
 
     /// Adds the ID of the node's cluster.

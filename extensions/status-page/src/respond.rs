@@ -16,13 +16,13 @@ use crate::config::StatusPageConfig;
 use crate::metrics;
 use crate::password::Authenticator;
 use crate::report::Report;
-use crate::source::StatusSource;
+use crate::source::{PartitionsSource, PartitionsState, StatusSource};
 
 /// The HTML page, with its inline style sheet and script.
 pub(crate) const PAGE: &str = include_str!("page.html");
 
 /// The page's Content Security Policy, which allows only the inline style sheet and script, by SHA-256. A test verifies the hashes.
-pub(crate) const PAGE_POLICY: &str = "default-src 'none'; style-src 'sha256-CmnwQDHKDNFrs0q4iR/lMKZwXhdpWGLL5f2GBHVtZcc='; script-src 'sha256-kjaOZvRNImxzvCSXu9vchdIFbW9A/eF9ZTNx6cf+VnE='; connect-src 'self'; img-src data:; \
+pub(crate) const PAGE_POLICY: &str = "default-src 'none'; style-src 'sha256-C2yh41VrAnnGvAUO3AoLo/veNav5Drk5NmQKrh8dKYg='; script-src 'sha256-ULCfjHtRYBv3ExF4ZMrh2ejw2H40BBn0wouWrdggym0='; connect-src 'self'; img-src data:; \
      base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 const DATA_POLICY: &str = "default-src 'none'; frame-ancestors 'none'";
 
@@ -40,6 +40,7 @@ pub(crate) type Readiness = Result<Duration, String>;
 /// The request handler that all connections of a page share.
 pub(crate) struct Responder {
     source: Arc<dyn StatusSource>,
+    partitions: Option<Box<dyn PartitionsSource>>,
     config: StatusPageConfig,
     authenticator: Authenticator,
     cached_readiness: Mutex<Option<(Instant, Readiness)>>,
@@ -47,9 +48,14 @@ pub(crate) struct Responder {
 }
 
 impl Responder {
-    pub(crate) fn new(source: Arc<dyn StatusSource>, config: StatusPageConfig) -> Self {
+    pub(crate) fn new(
+        source: Arc<dyn StatusSource>,
+        partitions: Option<Box<dyn PartitionsSource>>,
+        config: StatusPageConfig,
+    ) -> Self {
         Self {
             source,
+            partitions,
             config,
             authenticator: Authenticator::default(),
             cached_readiness: Mutex::new(None),
@@ -88,22 +94,34 @@ impl Responder {
                 Err(reason) => unavailable(&reason),
             },
             "/metrics" => {
-                let (health, families) = tokio::join!(self.health(), self.source.metric_families());
+                let (health, families, partitions) =
+                    tokio::join!(self.health(), self.source.metric_families(), self.partitions());
+                let gauges = partitions.iter().flatten().flat_map(|state| &state.gauges);
                 let (cluster, status) = (self.source.cluster(), self.source.status());
-                let text = metrics::render(&cluster, &status, &health, &families, &self.config);
+                let text = metrics::render(&cluster, &status, &health, &families, gauges, &self.config);
                 new_response(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", text)
             }
             "/status.json" => {
                 let (health, readiness) = tokio::join!(self.health(), self.readiness());
                 let report = Report::from_health(&health, &self.source.status(), readiness, &self.config)
-                    .with_leader_placement(self.source.leader_placement());
+                    .with_leader_placement(self.source.leader_placement())
+                    .with_partitions(self.partitions.is_some());
                 match serde_json::to_vec(&report) {
                     Ok(json) => new_response(StatusCode::OK, "application/json", json),
                     Err(error) => new_response(StatusCode::INTERNAL_SERVER_ERROR, TEXT, format!("{error}\n")),
                 }
             }
+            "/partitions.json" => match self.partitions().await {
+                Some(Ok(state)) => new_response(StatusCode::OK, "application/json", state.json.clone()),
+                Some(Err(reason)) => unavailable(&reason),
+                None => new_response(StatusCode::NOT_FOUND, TEXT, NOT_FOUND),
+            },
             _ => new_response(StatusCode::NOT_FOUND, TEXT, NOT_FOUND),
         }
+    }
+
+    async fn partitions(&self) -> Option<Result<Arc<PartitionsState>, String>> {
+        Some(self.partitions.as_ref()?.state().await)
     }
 
     async fn health(&self) -> Health {

@@ -23,7 +23,7 @@ use tokio::time::{sleep, timeout};
 use crate::config::StatusPageConfig;
 use crate::page_tls::Socket;
 use crate::respond::Responder;
-use crate::source::StatusSource;
+use crate::source::{PartitionsSource, StatusSource};
 
 /// A member's status page, which serves requests until it is dropped.
 ///
@@ -50,6 +50,7 @@ impl StatusPage {
         config: StatusPageConfig,
         address: impl ToSocketAddrs,
         source: Arc<dyn StatusSource>,
+        partitions: Option<Box<dyn PartitionsSource>>,
     ) -> io::Result<Self> {
         let (listener, address) = bind(&config, address).await?;
         if config.password.is_none() && !address.ip().to_canonical().is_loopback() {
@@ -58,7 +59,7 @@ impl StatusPage {
                 "the status page at {address} needs no password: any host that reaches it can read it; set one with `StatusPageConfig::password`"
             );
         }
-        let responder = Arc::new(Responder::new(source.clone(), config));
+        let responder = Arc::new(Responder::new(source.clone(), partitions, config));
         Ok(Self { address, accepting: tokio::spawn(source.supervise(Box::pin(accept(listener, responder)))) })
     }
 

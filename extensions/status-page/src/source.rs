@@ -2,7 +2,9 @@
 
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 
+use bytes::Bytes;
 use consensus_api::StateMachine;
 use consensus_api::health::ProblemKind;
 use node::{Health, MetricFamily, Node, PlacementStatus, Status};
@@ -14,6 +16,31 @@ pub(crate) type HealthFuture<'a> = Pin<Box<dyn Future<Output = Health> + Send + 
 pub(crate) type MetricsFuture<'a> = Pin<Box<dyn Future<Output = Vec<MetricFamily>> + Send + 'a>>;
 
 pub(crate) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+pub(crate) type PartitionsFuture<'a> =
+    Pin<Box<dyn Future<Output = Result<Arc<PartitionsState>, String>> + Send + 'a>>;
+
+/// The partitions of a host, with their state machine's type erased.
+pub(crate) trait PartitionsSource: Send + Sync + 'static {
+    fn state(&self) -> PartitionsFuture<'_>;
+}
+
+/// The responses about partitions.
+#[cfg_attr(not(feature = "partitions"), allow(dead_code, reason = "only that feature has a source"))]
+pub(crate) struct PartitionsState {
+    /// The content of `/partitions.json`.
+    pub(crate) json: Bytes,
+    pub(crate) gauges: Vec<Gauge>,
+}
+
+/// A metric of partitions.
+#[cfg_attr(not(feature = "partitions"), allow(dead_code, reason = "only that feature has a source"))]
+pub(crate) struct Gauge {
+    pub(crate) name: &'static str,
+    pub(crate) help: &'static str,
+    /// Each value, with the labels that it has in addition to `cluster` and `node`.
+    pub(crate) samples: Vec<(Vec<(&'static str, &'static str)>, u64)>,
+}
 
 /// The parts of a node that a status page uses. Tests implement it with a fake node.
 pub(crate) trait StatusSource: Send + Sync + 'static {

@@ -57,7 +57,7 @@ fn fake_node(status: Status) -> Arc<FakeNode> {
 
 /// Opens a page on `runtime`, so that the test's thread may block.
 fn open(runtime: &Runtime, address: SocketAddr, config: StatusPageConfig, node: Arc<FakeNode>) -> StatusPage {
-    runtime.block_on(StatusPage::open_for_source(config, address, node)).unwrap()
+    runtime.block_on(StatusPage::open_for_source(config, address, node, None)).unwrap()
 }
 
 fn any_port() -> SocketAddr {

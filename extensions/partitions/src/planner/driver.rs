@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use consensus_api::GroupId;
 use futures::future::join_all;
+use node::HealthCheckGuard;
 
 use crate::error::Error;
 use crate::map::Map;
@@ -32,7 +33,11 @@ pub(crate) async fn run<S: Partition>(router: Arc<Router<S>>) {
         sleep_until(&*context.clock, round_at).await;
         round_at = context.after(config.interval);
         if context.leads(GroupId::ZERO) {
-            let new = || Driver { history: History::default(), status: PlannerReport::new(context.id) };
+            let new = || Driver {
+                history: History::default(),
+                status: PlannerReport::new(context.id),
+                health_check: None,
+            };
             driver.get_or_insert_with(new).run_round(&router).await;
         } else {
             driver = None;
@@ -45,6 +50,8 @@ pub(crate) async fn run<S: Partition>(router: Arc<Router<S>>) {
 struct Driver {
     history: History,
     status: PlannerReport,
+    /// Adds the problems of the last report to the health checks of the map's group.
+    health_check: Option<HealthCheckGuard>,
 }
 
 impl Driver {
@@ -52,6 +59,10 @@ impl Driver {
         let (context, config) = (&*router.context, &router.context.config.planner);
         let Ok((map, report)) = collect(router, config.needs_sizes()).await else { return };
         self.history.observe(&report);
+        let problems = Some(report.problems()).filter(|problems| !problems.is_empty());
+        self.health_check = problems.map(|problems| {
+            context.map_replica.add_health_check(move |findings| findings.conditions.extend(problems.clone()))
+        });
         let Decisions { mut actions, waits, .. } = decide(&map, &report, &self.history, config);
         self.status.waits = waits.iter().map(ToString::to_string).collect();
         // A deposed leader, or a leader with a stale map, must not act. An idle round omits the read, which would wake the map's group.
@@ -71,7 +82,7 @@ impl Driver {
     }
 
     fn record(&mut self, action: Action, outcome: Result<(), Error>) {
-        let (host, Self { history, status }) = (self.status.host.0, self);
+        let (host, Self { history, status, .. }) = (self.status.host.0, self);
         if let Action::Transfer(transfer) = action {
             history.record_transfer(transfer);
         }

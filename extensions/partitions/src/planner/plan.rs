@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use consensus_api::{GroupId, NodeId};
+use serde::{Deserialize, Serialize};
 
 use crate::map::Map;
 use crate::map::plan::Move;
@@ -16,12 +17,13 @@ use crate::report::{HostState, Report};
 /// sizes of their replicas. Without zones and sizes, the replica counts of the hosts then differ by at most 1.
 ///
 /// `Display` prints the plan for an operator. Nothing happens until it is [run](crate::Partitions::run).
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Plan {
     moves: Vec<Move>,
     /// Number of partition replicas on each host, before and after the moves.
     counts: BTreeMap<NodeId, (usize, usize)>,
-    waits: Vec<Wait>,
+    /// The reasons for omitted moves.
+    waits: Vec<String>,
 }
 
 impl Plan {
@@ -57,7 +59,7 @@ impl Plan {
                 after.iter().for_each(|host| counts.entry(*host).or_default().1 += 1);
             }
         }
-        Self { moves, counts, waits: decisions.waits }
+        Self { moves, counts, waits: decisions.waits.iter().map(Wait::to_string).collect() }
     }
 
     /// Returns the moves, sorted by group. Empty if the hosts are balanced.

@@ -6,6 +6,7 @@ use client::{ClientAccess, ClientListener, ClientListenerConfig};
 use consensus_api::GroupId;
 use tokio::net::{TcpListener, ToSocketAddrs};
 
+use crate::admin::service::AdminService;
 use crate::error::Error;
 use crate::handle::Partitions;
 use crate::partition::Partition;
@@ -78,6 +79,7 @@ impl<S: Partition> Partitions<S> {
             (group == GroupId::ZERO).then(|| map.context().map_replica.clone())
         });
         listener.add_managed_groups(move |group| shards.context().replica(group));
+        listener.add_extension(AdminService(self.clone()));
         listener.add_extension(Service::new(self.clone(), policy));
         Ok(())
     }

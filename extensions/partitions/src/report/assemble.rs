@@ -131,6 +131,7 @@ impl Samples<'_> {
                 is_joining: is_joining(&host),
                 is_leaving: placement.is_some_and(|it| it.leaving().contains(&host)),
                 lag_entries: sample.map(|sample| lag_of(host, sample, &samples)),
+                applied: sample.map(|sample| sample.applied),
                 problem,
             }
         };

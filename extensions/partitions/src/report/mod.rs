@@ -2,13 +2,14 @@
 
 mod assemble;
 mod collect;
+mod problems;
 pub(crate) mod sample;
 #[cfg(test)]
 mod tests;
 
 use std::fmt;
 
-use consensus_api::{GroupId, NodeId};
+use consensus_api::{GroupId, Index, NodeId};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::collect::collect;
@@ -153,6 +154,8 @@ pub struct ReplicaReport {
     /// Number of committed entries that the replica has not applied or not stored. Under load, this includes the entries that were committed while the
     /// report was collected. `None` if the replica has not reported.
     pub lag_entries: Option<u64>,
+    /// The index of the last entry that the replica has applied. `None` if the replica has not reported.
+    pub applied: Option<Index>,
     /// The reason why the replica is [down](ReplicaRole::Down).
     pub problem: Option<String>,
 }

@@ -23,6 +23,7 @@ const BUGS: &[Bug] = &[
     ("map/old-range-kept", properties::ONE_PARTITION, scripted::split_under_load::<Raft>),
     ("rpc/duplicates-executed", properties::ONCE, scripted::duplicates::<Raft>),
     ("server/earlier-incarnation-forgotten", properties::ONCE, scripted::duplicates::<Raft>),
+    ("restore/opened-before-all-are-loaded", properties::RESTORED_WHOLE, super::backups::interrupted_restore),
     ("router/unknown-outcome-repeated", properties::ONCE, scripted::lost_response::<Raft>),
     ("replica-manager/new-group-bootstrapped-again", properties::VOTES, scripted::power_loss_after_first_votes::<Raft>),
     ("replica-manager/new-group-bootstrapped-again", properties::VOTES, scripted::power_loss_after_first_votes::<MultiPaxos>),

@@ -4,6 +4,7 @@
 //! one seed, and `QUORATE_TELL=1` prints the events.
 
 mod actors;
+mod backups;
 mod balancing;
 mod bugs;
 #[path = "../../../../tests/groups/files.rs"]

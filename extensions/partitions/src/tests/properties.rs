@@ -25,7 +25,8 @@ pub(crate) const CONVERGES: Property =
 pub(crate) const BALANCED: Property = "after the faults the planner reaches its goal, and stops";
 pub(crate) const MOVES_LIMITED: Property = "the planner keeps the moves in progress at its limit";
 pub(crate) const REPORTS_FAULTS: Property = "a report shows the health of each group";
-pub(crate) const ALL: [Property; 10] = [
+pub(crate) const RESTORED_WHOLE: Property = "no client reads the data of an incomplete restore";
+pub(crate) const ALL: [Property; 11] = [
     LINEARIZABLE,
     ONCE,
     ONE_PARTITION,
@@ -36,6 +37,7 @@ pub(crate) const ALL: [Property; 10] = [
     BALANCED,
     MOVES_LIMITED,
     REPORTS_FAULTS,
+    RESTORED_WHOLE,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

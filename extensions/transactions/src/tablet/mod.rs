@@ -338,6 +338,8 @@ impl Queryable for Tablet {
 }
 
 impl Partition for Tablet {
+    const IS_TABLE: bool = true;
+
     fn keys(command: &Command) -> impl IntoIterator<Item = impl AsRef<[u8]>> {
         command.keys()
     }

@@ -247,6 +247,7 @@ impl Model {
                 is_joining,
                 is_leaving,
                 lag_entries: Some(0),
+                applied: None,
                 problem: None,
             }
         };

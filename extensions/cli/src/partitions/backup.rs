@@ -1,0 +1,93 @@
+//! The subcommands `backup` and `restore` of `partitions`.
+
+use std::io::Write;
+use std::path::Path;
+
+use futures::future::join;
+use quorate_partitions::backup::{Error, Summary};
+use serde_json::json;
+use tokio::fs::File;
+use tokio::io::duplex;
+
+use crate::backup::{WithProgress, is_stream, name_of, open, open_repeatable, store, write_error};
+use crate::failure::Failure;
+use crate::new_member::printable_lines;
+use crate::options::Options;
+use crate::partitions::Cluster;
+use crate::text::printable;
+use crate::{paced, print};
+
+/// Writes a backup to `file`, which appears only once the backup is complete.
+pub(super) async fn write(cluster: &Cluster<'_>, file: &Path, overwrite: bool) -> Result<(), Failure> {
+    let summary = store(file, overwrite, async |out: File, name: &str| {
+        let (to, from) = duplex(paced::PIECE_BYTES);
+        let to = WithProgress::counting(to);
+        let (summary, stored) = join(cluster.admin.backup(to), paced::store(from, out)).await;
+        // Report a disk error first, because the backup sees it only as a broken pipe.
+        stored.map_err(|error| write_error(name, &error))?;
+        summary.map_err(|error| format!("there is no backup: {error}"))
+    });
+    let text = description(&summary.await?, file, cluster.options);
+    if is_stream(file) {
+        // Standard output holds only the backup. It is complete even if its description cannot be shown.
+        let _ = write!(std::io::stderr(), "{text}");
+        return Ok(());
+    }
+    print(&text).map_err(Failure::after_change)
+}
+
+/// Verifies a backup by reading it completely, and prints its metadata.
+pub(super) async fn check(file: &Path, options: &Options) -> Result<(), Failure> {
+    Ok(print(&description(&verify(&mut open(file).await?, file).await?, file, options))?)
+}
+
+/// Verifies the backup, and restores it. With `should_abort`, drops the data of an incomplete restore instead.
+pub(super) async fn restore(cluster: &Cluster<'_>, file: &Path, should_abort: bool) -> Result<(), Failure> {
+    let mut from = open_repeatable(file).await?;
+    let summary = verify(&mut from, file).await?;
+    let result = if should_abort {
+        cluster.admin.abort_restore(&summary).await
+    } else {
+        cluster.admin.restore(&summary, from).await
+    };
+    result.map_err(|error| match error {
+        Error::Incomplete { .. } => Failure::after_change(format!(
+            "{error}\nRun the command again, or add --abort to empty the cluster."
+        )),
+        error => error.to_string().into(),
+    })?;
+    if should_abort {
+        return cluster
+            .print_done("No restore of this backup is in progress. The partitions have none of its data.");
+    }
+    let done = if cluster.options.json { "" } else { "The backup is restored, and all partitions serve.\n" };
+    print(&(description(&summary, file, cluster.options) + done)).map_err(Failure::after_change)
+}
+
+async fn verify(from: &mut WithProgress<File>, file: &Path) -> Result<Summary, String> {
+    Summary::verify(from).await.map_err(|error| match error {
+        Error::File(quorate::backup::BackupError::NotABackup) => {
+            format!("{}: {error}; `quorate backup --check` reads the backup of a single group", name_of(file))
+        }
+        error => format!("{}: {error}", name_of(file)),
+    })
+}
+
+fn description(summary: &Summary, file: &Path, options: &Options) -> String {
+    let file = file.display().to_string();
+    if !options.json {
+        return format!("{}: {}", printable(&file), printable_lines(&summary.to_string()));
+    }
+    let json = json!({
+        "file": file,
+        "cluster": summary.cluster,
+        "service": summary.service,
+        "taken_at_ms": summary.taken_at.0,
+        "is_table": summary.is_table(),
+        "partitions": summary.spans.len(),
+        "keys": summary.keys,
+        "data_bytes": summary.data_bytes,
+        "checksum": format!("{:08x}", summary.checksum),
+    });
+    format!("{json}\n")
+}

@@ -1,0 +1,110 @@
+//! The subcommands of `partitions` that split ranges, move replicas, and add and remove hosts.
+
+use std::time::{Duration, Instant};
+
+use quorate::NodeId;
+use quorate::host::GroupId;
+use quorate_partitions::{Error, Key, Map, Move};
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use crate::backup::with_spinner;
+use crate::failure::Failure;
+use crate::new_member::printable_lines;
+use crate::partitions::Cluster;
+use crate::print;
+
+/// Interval between the maps that `wait` reads.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const RUN_PLAN: &str = "`quorate partitions plan --run`";
+
+pub(super) async fn split(cluster: &Cluster<'_>, at: Key) -> Result<(), Failure> {
+    with_spinner("the range is split", cluster.admin.split(at.clone())).await?;
+    cluster.print_done(&format!("A partition starts at {at}."))
+}
+
+pub(super) async fn move_replica(
+    cluster: &Cluster<'_>,
+    group: GroupId,
+    from: NodeId,
+    to: NodeId,
+) -> Result<(), Failure> {
+    with_spinner("the replica moves", cluster.admin.move_replica(group, from, to)).await?;
+    cluster.print_done(&format!("Group {group} has moved from host {from} to host {to}."))
+}
+
+pub(super) async fn transfer(cluster: &Cluster<'_>, group: GroupId, to: NodeId) -> Result<(), Failure> {
+    cluster.admin.transfer_leader(group, to).await?;
+    cluster.print_done(&format!("Host {to} leads group {group}."))
+}
+
+pub(super) async fn add_host(cluster: &Cluster<'_>, host: NodeId, address: &str) -> Result<(), Failure> {
+    cluster.admin.add_host(host, address).await?;
+    cluster.print_done(&format!("Host {host} belongs to the cluster. {RUN_PLAN} gives it replicas."))
+}
+
+pub(super) async fn drain(cluster: &Cluster<'_>, host: NodeId) -> Result<(), Failure> {
+    cluster.admin.drain(host).await?;
+    cluster.print_done(&format!("Host {host} is draining. {RUN_PLAN} moves its replicas away."))
+}
+
+pub(super) async fn remove_host(cluster: &Cluster<'_>, host: NodeId) -> Result<(), Failure> {
+    cluster.admin.remove_host(host).await?;
+    cluster.print_done(&format!("Host {host} no longer belongs to the cluster. Shut it down."))
+}
+
+/// Prints the plan, and executes it if `should_run`.
+pub(super) async fn plan(cluster: &Cluster<'_>, should_run: bool) -> Result<(), Failure> {
+    let (plan, is_json) = (cluster.admin.plan().await?, cluster.options.json);
+    if !is_json {
+        print(&printable_lines(&plan.to_string()))?;
+    }
+    let has_moves = !plan.moves().is_empty();
+    if should_run && has_moves {
+        with_spinner("the replicas move", cluster.admin.run(&plan)).await?;
+    }
+    let step =
+        |it: &Move| json!({ "group": it.group.0, "from": it.from.to_string(), "to": it.to.to_string() });
+    let text = match (is_json, has_moves, should_run) {
+        (true, ..) => format!(
+            "{}\n",
+            json!({ "moves": plan.moves().iter().map(step).collect::<Value>(), "has_run": should_run })
+        ),
+        (false, false, _) => String::new(),
+        (false, true, false) => format!("Nothing has moved. {RUN_PLAN} executes the plan.\n"),
+        (false, true, true) => "All moves are complete.\n".to_owned(),
+    };
+    print(&text).map_err(|text| Failure { text, may_have_happened: should_run && has_moves })
+}
+
+/// Waits until the map is settled. Prints the reason for waiting to standard error whenever the reason changes.
+pub(super) async fn wait(cluster: &Cluster<'_>, timeout: Duration) -> Result<(), Failure> {
+    let (start, mut shown) = (Instant::now(), String::new());
+    loop {
+        let reason = match cluster.admin.current_map().await {
+            Ok(map) if map.is_settled() => return cluster.print_done("No split or move is in progress."),
+            Ok(map) => work_in(&map),
+            Err(Error::Unavailable { reason }) => reason,
+            Err(error) => return Err(error.into()),
+        };
+        if start.elapsed() >= timeout {
+            return Err(format!("timed out: {reason}; `quorate partitions` shows the details").into());
+        }
+        if !cluster.options.json && shown != reason {
+            eprint!("Waiting: {}", printable_lines(&reason));
+            shown = reason;
+        }
+        sleep(CHECK_INTERVAL).await;
+    }
+}
+
+fn work_in(map: &Map) -> String {
+    if !map.is_ready() {
+        return "the partitions are bootstrapping".to_owned();
+    }
+    let splits = map.partitions().iter().filter(|partition| partition.split.is_some()).count();
+    let groups = map.partitions().iter().map(|partition| partition.group).chain([GroupId::ZERO]);
+    let moves =
+        groups.filter_map(|group| map.placement(group)).filter(|placement| !placement.is_settled()).count();
+    format!("splits in progress: {splits}; moves in progress: {moves}")
+}

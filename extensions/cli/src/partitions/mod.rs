@@ -1,0 +1,72 @@
+//! The command `partitions`: shows and changes the partitions of a cluster.
+
+mod backup;
+mod change;
+mod key;
+mod settings;
+mod show;
+
+use quorate_partitions::{Error, PartitionsAdmin};
+use serde_json::json;
+
+pub(crate) use self::settings::Settings;
+use self::settings::{Action, Filter};
+use crate::failure::Failure;
+use crate::options::Options;
+use crate::print;
+
+/// The client ports of a cluster with partitions.
+struct Cluster<'a> {
+    admin: PartitionsAdmin,
+    options: &'a Options,
+}
+
+impl<'a> Cluster<'a> {
+    fn new(options: &'a Options) -> Result<Self, String> {
+        let (credentials, endpoints) = (options.credentials.read()?, options.endpoints()?);
+        let admin = PartitionsAdmin::remote(&options.cluster, endpoints.iter().copied(), credentials);
+        Ok(Self { admin, options })
+    }
+
+    /// Prints the result of a change.
+    fn print_done(&self, done: &str) -> Result<(), Failure> {
+        let line = if self.options.json { json!({ "done": done }).to_string() } else { done.to_owned() };
+        print(&format!("{line}\n")).map_err(Failure::after_change)
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self { text: error.to_string(), may_have_happened: error.may_have_happened() }
+    }
+}
+
+/// Executes the command.
+pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Failure> {
+    if options.group.is_some_and(|group| group != 0) {
+        return Err("`partitions` addresses all groups; leave out --group".to_owned().into());
+    }
+    let action = match &settings.action {
+        None => return show::run(&Cluster::new(options)?, &settings.filter, settings.hex).await,
+        Some(_) if settings.filter != Filter::default() => {
+            return Err("the options that select partitions apply only without a subcommand; leave them out"
+                .to_owned()
+                .into());
+        }
+        Some(Action::Backup { file, check: true, .. }) => return backup::check(file, options).await,
+        Some(action) => action,
+    };
+    let cluster = Cluster::new(options)?;
+    match action {
+        Action::Split { key } => change::split(&cluster, key::parse(key, settings.hex)?).await,
+        Action::Move { group, from, to } => change::move_replica(&cluster, *group, *from, *to).await,
+        Action::Transfer { group, host } => change::transfer(&cluster, *group, *host).await,
+        Action::AddHost { id, address } => change::add_host(&cluster, *id, address).await,
+        Action::Drain { id } => change::drain(&cluster, *id).await,
+        Action::RemoveHost { id } => change::remove_host(&cluster, *id).await,
+        Action::Plan { run } => change::plan(&cluster, *run).await,
+        Action::Wait { timeout } => change::wait(&cluster, *timeout).await,
+        Action::Backup { file, overwrite, .. } => backup::write(&cluster, file, *overwrite).await,
+        Action::Restore { file, abort } => backup::restore(&cluster, file, *abort).await,
+    }
+}

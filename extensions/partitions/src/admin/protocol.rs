@@ -1,0 +1,101 @@
+//! [`AdminRequest`]: the requests of operators on the client port.
+
+use bytes::Bytes;
+use client::{ExtensionRequest, Permission};
+use consensus_api::{GroupId, NodeId};
+use serde::{Deserialize, Serialize};
+
+use crate::Plan;
+use crate::error::Error;
+use crate::export::Export;
+use crate::image::Image;
+use crate::key::Key;
+use crate::map::plan::Move;
+use crate::span::Span;
+
+/// A request of an operator. Programs of different versions exchange the variant indexes: add variants at the end.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum AdminRequest {
+    Report,
+    CurrentMap,
+    Plan,
+    /// Returns a [`Description`]. Every backup and restore begins with this request, so it needs their permission.
+    Describe,
+    Split(Key),
+    Move(Move),
+    Run(Plan),
+    TransferLeader {
+        group: GroupId,
+        to: NodeId,
+    },
+    AddHost {
+        host: NodeId,
+        address: String,
+    },
+    Drain(NodeId),
+    RemoveHost(NodeId),
+    BeginExport {
+        after: Option<Span>,
+    },
+    ReadExport {
+        export: Export,
+        number: u64,
+    },
+    EndExport(Export),
+    Import {
+        id: u64,
+        step: ImportStep,
+    },
+}
+
+/// A step of restoring a plain partition. The steps with a span return true if the restore has opened the partition.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum ImportStep {
+    Begin(Span),
+    Write { image: Image, number: u64, chunk: Bytes },
+    Load(Image),
+    Open(Span),
+    Abort(Span),
+}
+
+/// The identity of a cluster.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Description {
+    pub(crate) cluster: String,
+    /// The compiler's name for the state machine's type.
+    pub(crate) service: String,
+    pub(crate) is_table: bool,
+    /// The host's wall clock, in milliseconds since the Unix epoch.
+    pub(crate) now_ms: u64,
+}
+
+impl ExtensionRequest for AdminRequest {
+    const EXTENSION: &'static str = "partitions-admin";
+
+    /// The encoded result, whose type depends on the request.
+    type Response = Result<Bytes, Error>;
+}
+
+impl AdminRequest {
+    pub(super) const fn permission(&self) -> Permission {
+        match self {
+            Self::Report | Self::CurrentMap | Self::Plan => Permission::Read,
+            _ => Permission::Administer,
+        }
+    }
+
+    /// Returns true if the request completes within a few `request_deadline`s, and can be sent again after an unknown outcome.
+    pub(super) const fn is_repeatable(&self) -> bool {
+        matches!(
+            self,
+            Self::Report
+                | Self::CurrentMap
+                | Self::Plan
+                | Self::Describe
+                | Self::BeginExport { .. }
+                | Self::ReadExport { .. }
+                | Self::EndExport(_)
+                | Self::Import { .. }
+        )
+    }
+}

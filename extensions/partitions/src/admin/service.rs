@@ -1,0 +1,100 @@
+//! [`AdminService`]: executes the requests of operators on a host.
+
+use std::any::type_name;
+
+use bytes::Bytes;
+use client::{Extension, Permission};
+use consensus_api::Payload;
+
+use crate::admin::protocol::{AdminRequest, Description, ImportStep};
+use crate::error::Error;
+use crate::export;
+use crate::handle::Partitions;
+use crate::import::{self, ImportStage};
+use crate::map::plan::Move;
+use crate::partition::Partition;
+use crate::router::Router;
+use crate::shard::request::encode_with_header;
+
+/// Maximum bytes of a request. The largest requests are a chunk of an image, and a plan.
+const REQUEST_BYTES_MAX: usize = 4 << 20;
+
+/// The extension of a client listener that serves [`PartitionsAdmin`](crate::PartitionsAdmin).
+pub(crate) struct AdminService<S: Partition>(pub(crate) Partitions<S>);
+
+impl<S: Partition> Extension for AdminService<S> {
+    type Request = AdminRequest;
+
+    fn request_bytes_max(&self) -> usize {
+        REQUEST_BYTES_MAX
+    }
+
+    fn permission(&self, request: &AdminRequest) -> Permission {
+        request.permission()
+    }
+
+    async fn handle(&self, request: AdminRequest, _: Permission) -> Result<Bytes, Error> {
+        execute(&self.0, request).await
+    }
+}
+
+/// Executes a request, and encodes its result.
+pub(super) async fn execute<S: Partition>(
+    partitions: &Partitions<S>,
+    request: AdminRequest,
+) -> Result<Bytes, Error> {
+    let router = partitions.router();
+    match request {
+        AdminRequest::Report => encode(partitions.report().await),
+        AdminRequest::CurrentMap => encode(partitions.current_map().await.map(|map| (*map).clone())),
+        AdminRequest::Plan => encode(partitions.plan().await),
+        AdminRequest::Describe => encode(Ok(Description {
+            cluster: router.context.map_replica.cluster().to_string(),
+            service: type_name::<S>().to_owned(),
+            is_table: S::IS_TABLE,
+            now_ms: router.context.clock.wall().0,
+        })),
+        AdminRequest::Split(at) => encode(partitions.split(at).await),
+        AdminRequest::Move(Move { group, from, to }) => {
+            encode(partitions.move_replica(group, from, to).await)
+        }
+        AdminRequest::Run(plan) => encode(partitions.run(&plan).await),
+        AdminRequest::TransferLeader { group, to } => encode(partitions.transfer_leader(group, to).await),
+        AdminRequest::AddHost { host, address } => encode(partitions.add_host(host, address).await),
+        AdminRequest::Drain(host) => encode(partitions.drain(host).await),
+        AdminRequest::RemoveHost(host) => encode(partitions.remove_host(host).await),
+        AdminRequest::BeginExport { after } => encode(export::begin(router, after.as_ref()).await),
+        AdminRequest::ReadExport { export, number } => encode(export::read(router, &export, number).await),
+        AdminRequest::EndExport(export) => {
+            export::end(router, &export).await;
+            encode(Ok(()))
+        }
+        AdminRequest::Import { id, step } => execute_import(router, id, step).await,
+    }
+}
+
+async fn execute_import<S: Partition>(router: &Router<S>, id: u64, step: ImportStep) -> Result<Bytes, Error> {
+    let is_open = |stage| stage == ImportStage::Opened;
+    let says = |error: &Error, causes: &[&str]| matches!(error, Error::Refused { reason } if causes.iter().any(|cause| reason.contains(cause)));
+    match step {
+        ImportStep::Begin(span) => encode(import::begin(router, id, &span).await.map(is_open)),
+        ImportStep::Write { image, number, chunk } => {
+            encode(import::write(router, id, &image, number, chunk).await)
+        }
+        ImportStep::Load(image) => encode(import::load(router, id, &image).await),
+        ImportStep::Open(span) => encode(match import::open(router, id, &span).await {
+            // The restore was aborted, or the partition is the upper half of a split after the restore.
+            Err(error) if says(&error, &["has not begun this import", "does not exist"]) => Ok(false),
+            opened => opened.map(|()| true),
+        }),
+        ImportStep::Abort(span) => encode(match import::abort(router, id, &span).await {
+            Err(error) if says(&error, &["already serves the import"]) => Ok(true),
+            aborted => aborted.map(|()| false),
+        }),
+    }
+}
+
+fn encode(result: Result<impl Payload, Error>) -> Result<Bytes, Error> {
+    encode_with_header(&[], &result?)
+        .map_err(|error| Error::unknown(format!("the result cannot be encoded: {error}")))
+}

@@ -1,0 +1,143 @@
+//! Backups of all partitions in one stream, which can be restored onto an empty cluster of any size.
+//!
+//! [`Partitions::backup`](crate::Partitions::backup) takes a backup, [`Summary::verify`] checks a backup, and
+//! [`Partitions::restore`](crate::Partitions::restore) restores a backup. [`PartitionsAdmin`](crate::PartitionsAdmin) does the same from
+//! another process. A table of `quorate-transactions` has its own methods, and uses the same format.
+
+mod format;
+mod images;
+mod restore;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::{fmt, io};
+
+use consensus_api::LogTime;
+use node::{BackupError, Utc, byte_size};
+use thiserror::Error;
+use tokio::io::AsyncRead;
+
+#[doc(hidden)]
+pub use self::format::{Header, Reader, Record, Writer};
+#[doc(hidden)]
+pub use self::restore::{Fence, Restore, RestoreTarget};
+use crate::span::Span;
+
+/// The description of a complete backup. Its `Display` output is meant for operators.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Summary {
+    /// The name of the source cluster.
+    pub cluster: String,
+    /// The compiler's name for the state machine's type. Use it only in messages, because the type may be renamed.
+    pub service: String,
+    /// The wall-clock time at the start of the backup.
+    pub taken_at: LogTime,
+    /// The bits of the hybrid timestamp at which a table's backup is consistent. `None` for plain partitions.
+    pub timestamp: Option<u64>,
+    /// The partitions, sorted by range or slot. They cover every key exactly once.
+    pub spans: Vec<Span>,
+    /// The number of a table's keys. `None` for plain partitions.
+    pub keys: Option<u64>,
+    /// The size of a table's keys and values, or of the partitions' states, in bytes.
+    pub data_bytes: u64,
+    /// The CRC32C of the whole backup. Copies of a backup have the same checksum.
+    pub checksum: u32,
+    /// The record numbers of the images that lack chunks, because their export failed and was repeated.
+    superseded: BTreeSet<u64>,
+}
+
+impl Summary {
+    /// Reads a whole backup, and verifies its checksums and that its partitions cover every key. Holds 1 record in memory at a time.
+    ///
+    /// # Errors
+    /// [`Error::File`] with the kind and the position of the fault.
+    pub async fn verify(backup: impl AsyncRead + Unpin) -> Result<Self, Error> {
+        let mut reader = Reader::open(backup).await?;
+        while reader.next().await?.is_some() {}
+        Ok(reader.end().await?)
+    }
+
+    /// Returns true for the backup of a table of `quorate-transactions`.
+    pub const fn is_table(&self) -> bool {
+        self.timestamp.is_some()
+    }
+}
+
+impl fmt::Display for Summary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { cluster, service, checksum, .. } = self;
+        writeln!(f, "backup of cluster {cluster}, taken at {}", Utc(self.taken_at))?;
+        match self.keys {
+            Some(keys) => writeln!(f, "a table, consistent at one timestamp; keys: {keys}")?,
+            None => writeln!(f, "partitions of {service}, each consistent by itself")?,
+        }
+        let (partitions, data) = (self.spans.len(), byte_size(self.data_bytes));
+        write!(f, "partitions: {partitions}; data: {data}; checksum: {checksum:08x}")
+    }
+}
+
+/// The reason why a backup or a restore has failed.
+#[derive(Clone, Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The backup is damaged, truncated or unreadable. **The cluster is unchanged.**
+    #[error(transparent)]
+    File(#[from] BackupError),
+    /// The output has failed. It holds an incomplete backup, which a restore refuses.
+    #[error("the backup cannot be written: {0}")]
+    Write(Arc<io::Error>),
+    /// The cluster has refused the call, or is unavailable. **No data has changed.**
+    #[error("{reason}")]
+    Failed {
+        /// The cause and the remedy.
+        reason: String,
+    },
+    /// A restore has begun, and is incomplete. **Partitions may serve nothing until the restore is repeated or aborted.**
+    #[error(
+        "the restore is incomplete: {reason}. Partitions serve nothing until the restore is repeated or aborted"
+    )]
+    Incomplete {
+        /// The cause.
+        reason: String,
+    },
+}
+
+impl Error {
+    /// Returns true if the call may have changed the cluster.
+    pub const fn may_have_happened(&self) -> bool {
+        matches!(self, Self::Incomplete { .. })
+    }
+
+    /// Creates an [`Error::Failed`].
+    #[doc(hidden)]
+    pub fn failed(reason: impl fmt::Display) -> Self {
+        Self::Failed { reason: reason.to_string() }
+    }
+
+    fn write(error: io::Error) -> Self {
+        Self::Write(Arc::new(error))
+    }
+
+    fn incomplete(cause: impl fmt::Display) -> Self {
+        let reason = cause.to_string();
+        // The suffix describes a single request, not the restore.
+        let reason = reason.split("; it did not happen").next().unwrap_or_default().to_owned();
+        Self::Incomplete { reason }
+    }
+}
+
+impl From<crate::Error> for Error {
+    fn from(error: crate::Error) -> Self {
+        Self::failed(error)
+    }
+}
+
+/// Same as `Display`, because a `main` that returns an error prints it with `Debug`.
+impl fmt::Debug for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}

@@ -1,0 +1,216 @@
+//! Backups under faults, splits and moves, and their restore onto a cluster of another size.
+
+use std::io::Cursor;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use quorate::{MultiPaxos, Raft};
+
+use super::actors::{Actor, all_keys};
+use super::nemesis::Nemesis;
+use super::properties::{History, RESTORED_WHOLE, WriteOutcome};
+use super::table::{Lookup, Rows};
+use super::world::{ClusterSpec, SECOND, TestEngine, Violations, World};
+use super::{assert_no_violation, seeds};
+use crate::backup::{Error, Summary};
+use crate::{Key, Span};
+
+/// A complete backup, and the stamp of its start.
+#[derive(Clone)]
+struct Backup {
+    invoked: u64,
+    bytes: Vec<u8>,
+    summary: Summary,
+}
+
+async fn take(actor: Actor) -> Result<Backup, Error> {
+    let (invoked, mut bytes) = (actor.process.stamp(), Vec::new());
+    let summary = actor.partitions.backup(&mut bytes).await?;
+    Ok(Backup { invoked, bytes, summary })
+}
+
+fn restore(world: &mut World, bytes: &[u8]) -> Result<Summary, Error> {
+    let bytes = Cursor::new(bytes.to_vec());
+    world.on(1, async move |actor| actor.partitions.restore(bytes).await)
+}
+
+fn empty<E: TestEngine>(seed: u64, hosts: u64, slots: Option<u32>) -> World {
+    let mut world = World::new::<E>(seed, ClusterSpec { slots, ..ClusterSpec::quiet(hosts) });
+    world.run_ok_on(1, async |actor| actor.partitions.ready().await);
+    world
+}
+
+fn rows(world: &mut World) -> Rows {
+    let host = world.newest_map().hosts().last().unwrap().0;
+    world.run_ok_on(host, async |actor| actor.scan().await)
+}
+
+/// Returns the rows and a backup of a cluster with 3 ranges.
+fn source<E: TestEngine>() -> (Rows, Backup) {
+    let mut world = World::filled::<E>(1, ClusterSpec::quiet(3));
+    for at in ["f", "k"] {
+        world.run_ok_on(1, async move |actor| actor.partitions.split(at).await);
+    }
+    (rows(&mut world), world.on(2, take).unwrap())
+}
+
+/// Checks that each key has a prefix of its final values, with every write that was acknowledged before the backup began. Also checks that
+/// each partition has all or nothing of a write.
+fn check_contents(backup: &Backup, restored: &Rows, history: &History, last: &Rows) -> Result<(), String> {
+    if let Some((key, values)) =
+        restored.iter().find(|(key, values)| !last.get(*key).is_some_and(|last| last.starts_with(values)))
+    {
+        return Err(format!("{key} has {values:?}, and became {:?}", last.get(key)));
+    }
+    for (value, write) in (0..).zip(&history.writes) {
+        let has = |key: &Key| restored.get(key).is_some_and(|values| values.contains(&value));
+        let is_required =
+            matches!(write.outcome, WriteOutcome::Acknowledged { at, .. } if at < backup.invoked);
+        let has_all_keys = |span: &Span| write.keys.iter().all(|key| span.contains(key.as_ref()));
+        let is_begun = write.keys.iter().any(has) && backup.summary.spans.iter().any(has_all_keys);
+        if (is_required || is_begun) && !write.keys.iter().all(has) {
+            return Err(format!("the backup lacks {write:?}"));
+        }
+    }
+    Ok(())
+}
+
+fn check_backups_under_faults<E: TestEngine>(seed: u64) {
+    let slots = (seed % 3 == 2).then_some(3);
+    let mut world = World::new::<E>(seed, ClusterSpec { slots, has_operators: true, ..ClusterSpec::busy(4) });
+    let (backups, mut host) = (Arc::<Mutex<Vec<Backup>>>::default(), 0);
+    Nemesis::new(&mut world.sim, world.fault_state.clone()).run(SECOND, 15 * SECOND, |sim| {
+        let backups = backups.clone();
+        host = host % 4 + 1;
+        sim.spawn(host, async move |actor, _| {
+            take(actor).await.map(|backup| backups.lock().unwrap().push(backup)).is_ok()
+        });
+    });
+    assert_no_violation(format_args!("seed {seed}"), world.finish());
+    let (last, backups) = (rows(&mut world), backups.lock().unwrap().clone());
+    assert!(!backups.is_empty(), "seed {seed}: no backup is complete");
+    for backup in backups.iter().rev().step_by(backups.len().div_ceil(3)) {
+        let mut target = empty::<E>(seed, 2, slots);
+        assert_eq!(restore(&mut target, &backup.bytes).unwrap(), backup.summary);
+        let checked = check_contents(backup, &rows(&mut target), &world.history(), &last);
+        assert_eq!(checked, Ok(()), "seed {seed}");
+    }
+}
+
+#[test]
+fn backup_under_random_faults_has_acknowledged_writes() {
+    seeds(0..1).for_each(check_backups_under_faults::<Raft>);
+}
+
+#[test]
+#[ignore = "takes long"]
+fn backup_under_random_faults_with_many_seeds_has_acknowledged_writes() {
+    seeds(1..6).for_each(check_backups_under_faults::<Raft>);
+    seeds(0..3).for_each(check_backups_under_faults::<MultiPaxos>);
+}
+
+#[test]
+fn checker_backup_without_a_key_is_reported() {
+    let mut world = World::filled::<Raft>(1, ClusterSpec::quiet(3));
+    let (last, backup) = (rows(&mut world), world.on(1, take).unwrap());
+    let (mut missed, mut doubled) = (last.clone(), last.clone());
+    missed.pop_last();
+    doubled.values_mut().for_each(|values| values.push(values[0]));
+    let results =
+        [&last, &missed, &doubled].map(|it| check_contents(&backup, it, &world.history(), &last).is_ok());
+    assert_eq!(results, [true, false, false]);
+}
+
+/// Returns the number of keys whose partition serves a value, without the router's retries.
+fn visible_keys(world: &mut World) -> usize {
+    world.on(2, async |actor| {
+        let read = |key| actor.process.timeout(SECOND, actor.partitions.query(Lookup::Last(key)));
+        let reads = futures::future::join_all(all_keys().map(read)).await;
+        reads.into_iter().flatten().flatten().filter(|rows| !rows.is_empty()).count()
+    })
+}
+
+/// Restores a backup whose file changes after its verification, so that the restore stops in the last partition.
+fn interrupt_restore(world: &mut World, backup: &Backup) {
+    let (summary, cut) = (backup.summary.clone(), backup.bytes[..backup.bytes.len() - 30].to_vec());
+    let result =
+        world.on(1, async move |actor| actor.partitions.admin().restore(&summary, Cursor::new(cut)).await);
+    assert!(matches!(result, Err(Error::Incomplete { .. })), "{result:?}");
+}
+
+/// Interrupts a restore, restarts all hosts, and repeats the restore.
+pub(super) fn interrupted_restore() -> Violations {
+    let ((expected, backup), mut world) = (source::<Raft>(), empty::<Raft>(2, 5, None));
+    interrupt_restore(&mut world, &backup);
+    for host in world.sim.nodes() {
+        world.sim.kill(host);
+        world.sim.start(host);
+    }
+    world.sim.run_for(5 * SECOND);
+    let visible = visible_keys(&mut world);
+    if visible > 0 {
+        return [(RESTORED_WHOLE, format!("{visible} keys of an incomplete restore are visible"))].into();
+    }
+    restore(&mut world, &backup.bytes).unwrap();
+    assert_eq!(rows(&mut world), expected);
+    Violations::new()
+}
+
+#[test]
+fn restore_interrupted_serves_nothing_until_repeated() {
+    assert_no_violation("an interrupted restore", interrupted_restore());
+}
+
+#[test]
+fn restore_cancelled_at_any_time_can_be_repeated() {
+    let (expected, backup) = source::<Raft>();
+    let mut world = empty::<Raft>(3, 3, None);
+    // The timeouts grow slowly, so that attempts end in each step. Each attempt continues from the state that the previous attempt has left.
+    let attempts = (1..400).position(|step| {
+        let (bytes, timeout) = (Cursor::new(backup.bytes.clone()), Duration::from_millis(7) * step);
+        let result = world
+            .on(1, async move |actor| actor.process.timeout(timeout, actor.partitions.restore(bytes)).await);
+        matches!(result, Some(Ok(_)))
+    });
+    assert!(attempts > Some(3), "{attempts:?}");
+    assert_eq!(rows(&mut world), expected);
+}
+
+#[test]
+fn restore_aborted_leaves_empty_cluster_and_completed_keeps_later_writes() {
+    let ((mut expected, backup), mut world) = (source::<Raft>(), empty::<Raft>(2, 3, None));
+    let abort = |world: &mut World| {
+        let summary = backup.summary.clone();
+        world.on(1, async move |actor| actor.partitions.admin().abort_restore(&summary).await)
+    };
+    interrupt_restore(&mut world, &backup);
+    abort(&mut world).unwrap();
+    assert_eq!(rows(&mut world), Rows::new());
+    restore(&mut world, &backup.bytes).unwrap();
+    world.run_ok_on(1, async |actor| actor.write(vec!["p".into()]).await);
+    world.run_ok_on(1, async |actor| actor.partitions.split("m").await);
+    expected.get_mut(&b"p"[..]).unwrap().push(0);
+    assert!(matches!(abort(&mut world), Err(Error::Failed { .. })));
+    restore(&mut world, &backup.bytes).unwrap();
+    assert_eq!(rows(&mut world), expected);
+}
+
+#[test]
+fn restore_onto_data_or_other_boundaries_changes_nothing() {
+    let (_, backup) = source::<Raft>();
+    let (mut with_data, mut with_cut) = (empty::<Raft>(2, 3, None), empty::<Raft>(2, 3, None));
+    with_data.run_ok_on(1, async |actor| actor.partitions.split("f").await);
+    with_data.run_ok_on(1, async |actor| actor.write(vec!["p".into()]).await);
+    with_cut.run_ok_on(1, async |actor| actor.partitions.split("g").await);
+    for (mut world, cause) in [
+        (with_data, "nothing was restored"),
+        (with_cut, "boundary at \"g\""),
+        (empty::<Raft>(2, 3, Some(3)), "by_range"),
+    ] {
+        let before = (rows(&mut world), world.newest_map());
+        assert!(matches!(restore(&mut world, &backup.bytes[1..]), Err(Error::File(_))));
+        let refused = restore(&mut world, &backup.bytes);
+        assert!(matches!(&refused, Err(Error::Failed { reason }) if reason.contains(cause)), "{refused:?}");
+        assert_eq!((rows(&mut world), world.newest_map()), before);
+    }
+}
