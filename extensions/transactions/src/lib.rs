@@ -45,6 +45,7 @@
 //! * **No single clock is trusted.** A timestamp that is too far ahead of log time is rejected, unless another partition has accepted it.
 
 mod access_set;
+mod backup;
 mod bulk_load;
 mod config;
 mod coordinator;
@@ -84,3 +85,8 @@ pub use view::View;
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/transactions.md")]
 struct Manual;
+
+/// Tests the examples of the page about operating partitions.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/partitions-operations.md")]
+struct Operations;

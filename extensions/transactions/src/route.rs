@@ -4,7 +4,7 @@ use bytes::Bytes;
 use consensus_api::{GroupId, NodeId};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use quorate_partitions::{Error, KeyRange, Map, MapEntry, Partitions, Span};
+use quorate_partitions::{Error, KeyRange, Map, MapEntry, Partitions, PartitionsAdmin, Span};
 
 use crate::mutation::mutated;
 use crate::protocol::{Answer, Command, Query, Reply};
@@ -34,6 +34,11 @@ pub(crate) trait Route: Send + Sync + 'static {
     /// Returns the partitions of this host, or `None` in a remote client.
     fn partitions(&self) -> Option<&Partitions<Tablet>> {
         None
+    }
+
+    /// Returns an admin client for the table's partitions.
+    fn admin(&self) -> Option<PartitionsAdmin> {
+        self.partitions().map(Partitions::admin)
     }
 
     /// Returns this host, and a key of each partition that has a replica on it. Returns `None` in a process without replicas.

@@ -20,9 +20,16 @@ use crate::{paced, print};
 /// Writes a backup to `file`, which appears only once the backup is complete.
 pub(super) async fn write(cluster: &Cluster<'_>, file: &Path, overwrite: bool) -> Result<(), Failure> {
     let summary = store(file, overwrite, async |out: File, name: &str| {
+        let table = cluster.table().await.map_err(|failure| failure.text)?;
         let (to, from) = duplex(paced::PIECE_BYTES);
         let to = WithProgress::counting(to);
-        let (summary, stored) = join(cluster.admin.backup(to), paced::store(from, out)).await;
+        let backup = async {
+            match table {
+                Some(table) => table.backup(to).await,
+                None => cluster.admin.backup(to).await,
+            }
+        };
+        let (summary, stored) = join(backup, paced::store(from, out)).await;
         // Report a disk error first, because the backup sees it only as a broken pipe.
         stored.map_err(|error| write_error(name, &error))?;
         summary.map_err(|error| format!("there is no backup: {error}"))
@@ -45,10 +52,11 @@ pub(super) async fn check(file: &Path, options: &Options) -> Result<(), Failure>
 pub(super) async fn restore(cluster: &Cluster<'_>, file: &Path, should_abort: bool) -> Result<(), Failure> {
     let mut from = open_repeatable(file).await?;
     let summary = verify(&mut from, file).await?;
-    let result = if should_abort {
-        cluster.admin.abort_restore(&summary).await
-    } else {
-        cluster.admin.restore(&summary, from).await
+    let result = match (cluster.table().await?, should_abort) {
+        (Some(table), false) => table.restore_verified(&summary, from).await,
+        (None, false) => cluster.admin.restore(&summary, from).await,
+        (Some(table), true) => table.abort_restore(&summary).await,
+        (None, true) => cluster.admin.abort_restore(&summary).await,
     };
     result.map_err(|error| match error {
         Error::Incomplete { .. } => Failure::after_change(format!(

@@ -3,10 +3,13 @@
 mod backup;
 mod change;
 mod key;
+mod recover;
 mod settings;
 mod show;
 
-use quorate_partitions::{Error, PartitionsAdmin};
+use quorate::client::ClientCredentials;
+use quorate_partitions::{Error, PartitionsAdmin, RemotePartitions};
+use quorate_transactions::{Table, Tablet};
 use serde_json::json;
 
 pub(crate) use self::settings::Settings;
@@ -18,14 +21,27 @@ use crate::print;
 /// The client ports of a cluster with partitions.
 struct Cluster<'a> {
     admin: PartitionsAdmin,
+    endpoints: Vec<&'a str>,
+    credentials: ClientCredentials,
     options: &'a Options,
 }
 
 impl<'a> Cluster<'a> {
     fn new(options: &'a Options) -> Result<Self, String> {
         let (credentials, endpoints) = (options.credentials.read()?, options.endpoints()?);
-        let admin = PartitionsAdmin::remote(&options.cluster, endpoints.iter().copied(), credentials);
-        Ok(Self { admin, options })
+        let admin = PartitionsAdmin::remote(&options.cluster, endpoints.iter().copied(), credentials.clone());
+        Ok(Self { admin, endpoints, credentials, options })
+    }
+
+    /// Opens the cluster's table, or returns `None` for plain partitions.
+    async fn table(&self) -> Result<Option<Table>, Failure> {
+        if !self.admin.is_table().await? {
+            return Ok(None);
+        }
+        let builder =
+            RemotePartitions::<Tablet>::builder(&self.options.cluster, self.endpoints.iter().copied());
+        let partitions = builder.credentials(self.credentials.clone()).connect().await?;
+        Ok(Some(Table::remote(partitions).map_err(|error| error.to_string())?))
     }
 
     /// Prints the result of a change.
@@ -68,5 +84,7 @@ pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Fa
         Action::Wait { timeout } => change::wait(&cluster, *timeout).await,
         Action::Backup { file, overwrite, .. } => backup::write(&cluster, file, *overwrite).await,
         Action::Restore { file, abort } => backup::restore(&cluster, file, *abort).await,
+        Action::Locks { resolve: false } => recover::list_locks(&cluster).await,
+        Action::Locks { resolve: true } => recover::resolve_locks(&cluster).await,
     }
 }

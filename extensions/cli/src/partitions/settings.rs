@@ -137,6 +137,12 @@ pub(super) enum Action {
         #[arg(long)]
         abort: bool,
     },
+    /// List the oldest locks of a table
+    Locks {
+        /// UNSAFE if a transaction's primary partition is lost: show how the stuck locks would be resolved, and ask for confirmation
+        #[arg(long)]
+        resolve: bool,
+    },
 }
 
 fn group_id(text: &str) -> Result<GroupId, String> {

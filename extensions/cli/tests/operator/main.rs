@@ -9,6 +9,7 @@ mod groups;
 mod json;
 mod listeners;
 mod offline;
+mod partitions;
 mod problems;
 mod runbook;
 mod status;

@@ -1,20 +1,15 @@
 //! Backup and restore of plain partitions. The backup holds an *image* of each partition: its state at one point of its log.
 
-use consensus_api::Payload;
 use tokio::io::{AsyncRead, AsyncSeek, AsyncWrite};
 
 use crate::admin::PartitionsAdmin;
-use crate::admin::protocol::{AdminRequest, ImportStep};
+use crate::admin::protocol::AdminRequest;
 use crate::backup::format::{Header, Record, Writer};
-use crate::backup::restore::{Fence, Restore, RestoreTarget};
+use crate::backup::image_restore::ImageRestore;
 use crate::backup::{Error, Summary};
 use crate::export::Export;
 use crate::handle::Partitions;
-use crate::image::Image;
-use crate::map::Map;
-use crate::mutation::mutated;
 use crate::partition::Partition;
-use crate::span::Span;
 
 /// Maximum number of exports of one partition. An export fails if its host does.
 const EXPORTS_MAX: usize = 5;
@@ -86,7 +81,7 @@ impl PartitionsAdmin {
         summary: &Summary,
         backup: impl AsyncRead + AsyncSeek + Unpin,
     ) -> Result<(), Error> {
-        Restore::new(self, Images { admin: self, current: None }, plain(summary)?).run(backup).await
+        ImageRestore::new(self, summary).await?.run(backup).await
     }
 
     /// Drops the data of an incomplete restore of this backup, so that the partitions are empty and serve.
@@ -94,7 +89,7 @@ impl PartitionsAdmin {
     /// # Errors
     /// [`Error::Failed`] if a partition has already served restored data. After [`Error::Incomplete`], repeat the call.
     pub async fn abort_restore(&self, summary: &Summary) -> Result<(), Error> {
-        Restore::new(self, Images { admin: self, current: None }, plain(summary)?).abort().await
+        ImageRestore::new(self, summary).await?.abort().await
     }
 
     /// Returns the header of a new backup, and whether the partitions hold a table.
@@ -107,20 +102,6 @@ impl PartitionsAdmin {
         let header =
             Header { cluster: it.cluster, service: it.service, taken_at_ms: it.now_ms, timestamp: None };
         Ok((header, it.is_table))
-    }
-
-    /// Checks that the caller may administer, and that the partitions are of the backup's kind.
-    pub(super) async fn check_may_restore(&self, is_table: bool) -> Result<(), Error> {
-        let kind = |is_table| if is_table { "a table" } else { "plain partitions" };
-        let cluster = self.describe().await?;
-        if cluster.is_table == is_table {
-            return Ok(());
-        }
-        Err(Error::failed(format!(
-            "the backup holds {}, and the cluster {}; restore it onto a cluster of the same service",
-            kind(is_table),
-            kind(cluster.is_table)
-        )))
     }
 
     /// Copies an export into the backup. The inner error is that of the export, after which the backup can continue.
@@ -137,83 +118,5 @@ impl PartitionsAdmin {
             }
         }
         Ok(Ok(()))
-    }
-}
-
-fn plain(summary: &Summary) -> Result<&Summary, Error> {
-    if summary.is_table() {
-        Err(Error::failed("the backup holds a table; use `Table::restore`"))
-    } else {
-        Ok(summary)
-    }
-}
-
-/// Plain partitions as the target of a restore.
-struct Images<'a> {
-    admin: &'a PartitionsAdmin,
-    /// The image that is being written, and the number of its next chunk.
-    current: Option<(Image, u64)>,
-}
-
-impl Images<'_> {
-    async fn import<T: Payload>(&self, id: u64, step: ImportStep) -> Result<T, crate::Error> {
-        self.admin.call(AdminRequest::Import { id, step }).await
-    }
-}
-
-impl RestoreTarget for Images<'_> {
-    fn spans(&self, map: &Map) -> Vec<Span> {
-        map.partitions().iter().map(|partition| partition.span.clone()).collect()
-    }
-
-    fn check(&self, backup: &Summary, spans: &[Span]) -> Result<(), Error> {
-        let problem = match (backup.spans.first(), spans.first()) {
-            (Some(Span::Slot { count, .. }), _) if backup.spans != spans => {
-                format!(
-                    "the backup has {count} hash partitions; start the new cluster with `by_hash({count})`"
-                )
-            }
-            (Some(Span::Range(_)), Some(Span::Slot { .. })) => {
-                "the backup has ranges; start the new cluster with `by_range`".to_owned()
-            }
-            _ => {
-                let start = |span: &Span| span.range().map(|range| range.start.clone());
-                let lacks =
-                    |cut: &_| backup.spans.binary_search_by_key(&Some(Clone::clone(cut)), start).is_err();
-                let Some(cut) = spans.iter().filter_map(start).find(lacks) else { return Ok(()) };
-                format!(
-                    "the cluster has a boundary at {cut}, which the backup lacks; start the new cluster without it"
-                )
-            }
-        };
-        Err(Error::failed(format!("{problem}; nothing was restored")))
-    }
-
-    async fn fence(&self, id: u64, span: &Span, fence: Fence) -> Result<bool, crate::Error> {
-        let step = match fence {
-            Fence::Close => ImportStep::Begin,
-            Fence::Open => ImportStep::Open,
-            Fence::Abort => ImportStep::Abort,
-        };
-        self.import(id, step(span.clone())).await
-    }
-
-    async fn load(&mut self, id: u64, record: Record) -> Result<(), Error> {
-        match (record, self.current.take()) {
-            (Record::Image(image), _) => self.current = Some((image, 0)),
-            (Record::Chunk(chunk), Some((image, number))) => {
-                self.import::<()>(id, ImportStep::Write { image: image.clone(), number, chunk }).await?;
-                self.current = Some((image, number + 1));
-            }
-            _ => {}
-        }
-        if let Some((image, _)) = self.current.take_if(|(image, next)| *next == image.chunks) {
-            let span = image.span.clone();
-            self.import::<()>(id, ImportStep::Load(image)).await?;
-            if mutated("restore/opened-before-all-are-loaded") {
-                self.fence(id, &span, Fence::Open).await?;
-            }
-        }
-        Ok(())
     }
 }

@@ -5,6 +5,7 @@
 //! another process. A table of `quorate-transactions` has its own methods, and uses the same format.
 
 mod format;
+mod image_restore;
 mod images;
 mod restore;
 #[cfg(test)]
@@ -22,7 +23,7 @@ use tokio::io::AsyncRead;
 #[doc(hidden)]
 pub use self::format::{Header, Reader, Record, Writer};
 #[doc(hidden)]
-pub use self::restore::{Fence, Restore, RestoreTarget};
+pub use self::restore::Records;
 use crate::span::Span;
 
 /// The description of a complete backup. Its `Display` output is meant for operators.
@@ -63,6 +64,12 @@ impl Summary {
     /// Returns true for the backup of a table of `quorate-transactions`.
     pub const fn is_table(&self) -> bool {
         self.timestamp.is_some()
+    }
+
+    /// Returns the identity of the backup, which the partitions store during and after its restore.
+    #[doc(hidden)]
+    pub fn id(&self) -> u64 {
+        self.taken_at.0 << 32 | u64::from(self.checksum)
     }
 }
 
@@ -121,11 +128,16 @@ impl Error {
         Self::Write(Arc::new(error))
     }
 
-    fn incomplete(cause: impl fmt::Display) -> Self {
+    /// Creates an [`Error::Incomplete`].
+    #[doc(hidden)]
+    pub fn incomplete(cause: impl fmt::Display) -> Self {
         let reason = cause.to_string();
-        // The suffix describes a single request, not the restore.
-        let reason = reason.split("; it did not happen").next().unwrap_or_default().to_owned();
-        Self::Incomplete { reason }
+        // Such a suffix describes the effect of a single step, not that of the restore.
+        let ends = ["; it did not happen", "; nothing was restored", ". Partitions serve nothing"]
+            .map(|suffix| reason.find(suffix));
+        Self::Incomplete {
+            reason: reason[..ends.into_iter().flatten().min().unwrap_or(reason.len())].to_owned(),
+        }
     }
 }
 

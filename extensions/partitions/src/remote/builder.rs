@@ -8,6 +8,7 @@ use client::{ClientCredentials, ExtensionClient};
 use consensus_api::Clock;
 use node::SystemClock;
 
+use crate::admin::PartitionsAdmin;
 use crate::error::Error;
 use crate::partition::Partition;
 use crate::remote::client::RemotePartitions;
@@ -72,6 +73,7 @@ impl<S: Partition> RemoteBuilder<S> {
     /// [`Error::Unavailable`] if no host responds within [`request_timeout`](RemoteConfig#structfield.request_timeout).
     pub async fn connect(self) -> Result<RemotePartitions<S>, Error> {
         let Self { cluster, addresses, credentials, config, clock, .. } = self;
+        let admin = PartitionsAdmin::remote(&cluster, &addresses, credentials.clone());
         let connector: Connector = Box::new(move |address| {
             Arc::new(ExtensionClient::<Request>::new(&cluster, [address], credentials.clone()))
         });
@@ -79,7 +81,9 @@ impl<S: Partition> RemoteBuilder<S> {
         let client_id = client_id().and_then(|high| Ok(high << 64 | client_id()?)).map_err(|error| {
             Error::refused(format!("the system gives no random numbers ({error}); allow the call getrandom"))
         })?;
-        RemotePartitions::connect(connector, &addresses, clock, config, client_id).await
+        let mut client = RemotePartitions::connect(connector, &addresses, clock, config, client_id).await?;
+        client.admin = Some(admin);
+        Ok(client)
     }
 }
 

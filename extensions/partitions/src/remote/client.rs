@@ -10,6 +10,7 @@ use consensus_api::{Clock, GroupId, NodeId, Payload};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
+use crate::admin::PartitionsAdmin;
 use crate::error::Error;
 use crate::key::KeyRange;
 use crate::map::Map;
@@ -29,6 +30,7 @@ use crate::span::Span;
 /// moves, leader changes, and hosts that are added or removed. The hosts must [serve](crate::Partitions::serve) clients.
 pub struct RemotePartitions<S> {
     shared: Arc<Shared>,
+    pub(super) admin: Option<PartitionsAdmin>,
     machine: PhantomData<fn(S)>,
 }
 
@@ -61,11 +63,17 @@ impl<S: Partition> RemotePartitions<S> {
         dispatcher.connect().await?;
         let mut tasks = JoinSet::new();
         tasks.spawn_on(dispatcher.clone().refresh(), &runtime);
-        Ok(Self { shared: Arc::new(Shared { dispatcher, _tasks: tasks }), machine: PhantomData })
+        Ok(Self { shared: Arc::new(Shared { dispatcher, _tasks: tasks }), admin: None, machine: PhantomData })
     }
 
     fn dispatcher(&self) -> &Dispatcher {
         &self.shared.dispatcher
+    }
+
+    /// Returns an admin client with the initial addresses and the credentials of this client. `None` for a simulated connection.
+    #[doc(hidden)]
+    pub fn admin(&self) -> Option<PartitionsAdmin> {
+        self.admin.clone()
     }
 
     /// Returns the options of this client.
@@ -198,7 +206,7 @@ fn encode(payload: &impl Payload) -> Result<Bytes, Error> {
 
 impl<S> Clone for RemotePartitions<S> {
     fn clone(&self) -> Self {
-        Self { shared: self.shared.clone(), machine: PhantomData }
+        Self { shared: self.shared.clone(), admin: self.admin.clone(), machine: PhantomData }
     }
 }
 

@@ -5,7 +5,7 @@ use client::Permission;
 use consensus_api::GroupId;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use quorate_partitions::{Error, RemotePartitions, Span};
+use quorate_partitions::{Error, PartitionsAdmin, RemotePartitions, Span};
 
 use crate::protocol::{Answer, Command, Query, Reply, Step};
 use crate::route::{Freshness, Route, span_in};
@@ -21,6 +21,10 @@ impl Route for RemoteRoute {
 
     fn span_of(&self, key: &[u8]) -> Option<Span> {
         span_in(&self.0.map(), key)
+    }
+
+    fn admin(&self) -> Option<PartitionsAdmin> {
+        self.0.admin()
     }
 
     fn led(&self) -> Vec<Bytes> {

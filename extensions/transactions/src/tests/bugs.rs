@@ -32,7 +32,9 @@ const ON_THE_MODEL: [Bug; 19] = [
 ];
 
 /// Bugs that random runs rarely expose, each with a test that does.
-const IN_SCRIPTS: [(&str, fn()); 22] = [
+const IN_SCRIPTS: [(&str, fn()); 24] = [
+    ("backup/history-not-held", super::backups::backup_slower_than_history_retention_is_consistent),
+    ("backup/page-at-current-time", super::backups::backup_slower_than_history_retention_is_consistent),
     ("coordinator/lagging-replica-awaited", lagging::stale_lock_on_lagging_replica_blocks_no_transaction),
     ("coordinator/settled-by-the-first", scripted::acknowledged_commit_is_visible_in_every_partition),
     ("coordinator/unfinished-commit-missed", scripted::acknowledged_commit_is_visible_in_every_partition),

@@ -1,6 +1,7 @@
 //! Randomized tests of tables in the host simulator. The ignored tests run `QUORATE_SEEDS` seeds, starting at `QUORATE_SEED`. By default
 //! the 3 `many_seeds` tests take about a minute of processor time together.
 
+mod backups;
 mod blind_writes;
 mod bugs;
 mod clients;

@@ -98,7 +98,7 @@ pub(super) struct World {
     pub(super) sim: Simulation<App>,
     pub(super) model: Model,
     scenario: Scenario,
-    shared_state: Arc<Mutex<ClientState>>,
+    pub(super) shared_state: Arc<Mutex<ClientState>>,
     command_faults: Arc<Mutex<CommandFaults>>,
     pub(super) fault_state: FaultState,
     /// The disk of each host. Host 1 is at index 0.

@@ -1,0 +1,98 @@
+//! The subcommands `locks` and `recover` of `partitions`. Each change first prints what may be lost, and needs confirmation.
+
+use quorate::health::approximate;
+use quorate_partitions::Span;
+use quorate_transactions::{LockInfo, LockPlan, Table};
+use serde_json::{Value, json};
+
+use crate::change::confirm;
+use crate::failure::Failure;
+use crate::new_member::printable_lines;
+use crate::partitions::Cluster;
+use crate::print;
+use crate::text::{number, printable, table};
+
+pub(super) async fn list_locks(cluster: &Cluster<'_>) -> Result<(), Failure> {
+    let list = table_of(cluster).await?.locks().await.map_err(|error| error.to_string())?;
+    if cluster.options.json {
+        let locks: Value = list.locks.iter().map(lock_json).collect();
+        let json = json!({ "locks": locks, "is_truncated": list.is_truncated, "unreachable": spans_json(&list.unreachable) });
+        return Ok(print(&format!("{json}\n"))?);
+    }
+    let heading = ["KEY", "PRIMARY", "STUCK", "KEYS", "AGE"].map(str::to_owned).to_vec();
+    let row = |lock: &LockInfo| {
+        let stuck = if lock.is_stuck { "yes" } else { "no" }.to_owned();
+        vec![
+            lock.key.to_string(),
+            lock.primary.to_string(),
+            stuck,
+            number(lock.key_count),
+            approximate(lock.age),
+        ]
+    };
+    let rows: Vec<_> = [heading].into_iter().chain(list.locks.iter().map(row)).collect();
+    let mut text = if list.locks.is_empty() { "No locks were found.\n".to_owned() } else { table(&rows, 3) };
+    if list.is_truncated {
+        text += "Only the oldest locks are listed.\n";
+    }
+    text.extend(
+        list.unreachable
+            .iter()
+            .map(|span| printable(&format!("The partition {span} does not respond.")) + "\n"),
+    );
+    Ok(print(&text)?)
+}
+
+pub(super) async fn resolve_locks(cluster: &Cluster<'_>) -> Result<(), Failure> {
+    let table = table_of(cluster).await?;
+    let plan = table.plan_lock_resolution(&[]).await.map_err(|error| error.to_string())?;
+    print(&if cluster.options.json {
+        format!("{}\n", lock_plan_json(&plan))
+    } else {
+        printable_lines(&plan.to_string())
+    })?;
+    if plan.locks.is_empty() {
+        return Ok(());
+    }
+    let warning = if plan.locks.iter().any(|lock| lock.may_lose_atomicity) {
+        "A transaction may end up with only some of its writes. That cannot be undone."
+    } else {
+        "These locks will be resolved."
+    };
+    confirm(Some(warning), cluster.options)?;
+    let resolved =
+        table.resolve_locks(&plan).await.map_err(|error| Failure::after_change(error.to_string()))?;
+    cluster.print_done(&format!("Resolved locks: {resolved} of {}.", plan.locks.len()))
+}
+
+async fn table_of(cluster: &Cluster<'_>) -> Result<Table, Failure> {
+    Ok(cluster
+        .table()
+        .await?
+        .ok_or_else(|| "the partitions hold no table, so they have no locks".to_owned())?)
+}
+
+fn lock_json(lock: &LockInfo) -> Value {
+    json!({
+        "key": lock.key.0.escape_ascii().to_string(),
+        "keys": lock.key_count,
+        "primary": lock.primary.0.escape_ascii().to_string(),
+        "transaction": lock.holder.to_string(),
+        "age_seconds": lock.age.as_secs_f64(),
+        "is_stuck": lock.is_stuck,
+    })
+}
+
+fn spans_json(spans: &[Span]) -> Value {
+    spans.iter().map(Span::to_string).collect()
+}
+
+fn lock_plan_json(plan: &LockPlan) -> Value {
+    let locks = plan.locks.iter().map(|planned| {
+        let mut json = lock_json(&planned.lock);
+        json["decision"] = format!("{:?}", planned.decision).to_lowercase().into();
+        json["may_lose_atomicity"] = planned.may_lose_atomicity.into();
+        json
+    });
+    json!({ "locks": locks.collect::<Value>(), "is_truncated": plan.is_truncated, "unreachable": spans_json(&plan.unreachable) })
+}

@@ -1,0 +1,134 @@
+//! [`ImageRestore`]: restores the images of plain partitions.
+//!
+//! 1. *Fence* every partition: it must be empty, and then serves nothing. Split the ranges at the backup's boundaries.
+//! 2. Load the images.
+//! 3. *Open* the first partition, and then the others.
+//!
+//! Opening the first partition is the commit point. Until then no partition serves restored data, and the restore can be aborted. From then
+//! on all data is loaded, and a repetition only opens the remaining partitions. Every step is idempotent.
+
+use consensus_api::Payload;
+use tokio::io::{AsyncRead, AsyncSeek};
+
+use crate::admin::PartitionsAdmin;
+use crate::admin::protocol::{AdminRequest, ImportStep};
+use crate::backup::format::Record;
+use crate::backup::restore::{Records, for_each};
+use crate::backup::{Error, Summary};
+use crate::mutation::mutated;
+use crate::span::Span;
+
+/// A step that changes the fence of a partition. Its result is true if this restore has opened the partition.
+type FenceStep = fn(Span) -> ImportStep;
+
+/// A verified backup of plain partitions, and the cluster onto which it is restored.
+pub(super) struct ImageRestore<'a> {
+    admin: &'a PartitionsAdmin,
+    summary: &'a Summary,
+}
+
+impl<'a> ImageRestore<'a> {
+    pub(super) async fn new(admin: &'a PartitionsAdmin, summary: &'a Summary) -> Result<Self, Error> {
+        admin.check_may_restore(summary).await?;
+        if summary.is_table() {
+            return Err(Error::failed("the backup holds a table; use `Table::restore`"));
+        }
+        Ok(Self { admin, summary })
+    }
+
+    pub(super) async fn run(&self, backup: impl AsyncRead + AsyncSeek + Unpin) -> Result<(), Error> {
+        let (records, spans) = (Records::open(self.summary, backup).await?, self.admin.spans().await?);
+        if !self.fence_first(&spans, ImportStep::Begin).await.map_err(refusal)? {
+            if let Err(error) = self.prepare(&spans).await {
+                let is_undone = !error.may_have_happened() && self.abort().await.is_ok();
+                return Err(if is_undone { error } else { Error::incomplete(error) });
+            }
+            self.load(records).await.map_err(Error::incomplete)?;
+            if !self.fence_first(&self.summary.spans, ImportStep::Open).await.map_err(Error::incomplete)? {
+                return Err(Error::incomplete("another caller has aborted the restore"));
+            }
+        }
+        self.fence_all(ImportStep::Open).await.map_err(Error::incomplete)
+    }
+
+    pub(super) async fn abort(&self) -> Result<(), Error> {
+        if self.fence_first(&self.admin.spans().await?, ImportStep::Abort).await.map_err(Error::incomplete)? {
+            return Err(Error::failed(
+                "all data of this backup is restored, and clients may have used it; repeat the restore to open any remaining partitions",
+            ));
+        }
+        self.fence_all(ImportStep::Abort).await.map_err(Error::incomplete)
+    }
+
+    /// Fences all partitions, with the backup's boundaries.
+    async fn prepare(&self, spans: &[Span]) -> Result<(), Error> {
+        self.fence_all(ImportStep::Begin).await.map_err(refusal)?;
+        check_layout(&self.summary.spans, spans)?;
+        if self.summary.spans != spans {
+            // The fences have shown that the cluster is empty. A fenced partition does not split.
+            self.abort().await?;
+            self.admin.split_like(self.summary).await?;
+            self.fence_all(ImportStep::Begin).await.map_err(refusal)?;
+        }
+        Ok(())
+    }
+
+    async fn load(&self, mut records: Records<'_, impl AsyncRead + AsyncSeek + Unpin>) -> Result<(), Error> {
+        let unexpected = || Error::failed("the backup has a record that is no part of an image");
+        while let Some(record) = records.next().await? {
+            let Record::Image(image) = record else { return Err(unexpected()) };
+            for number in 0..image.chunks {
+                let Some(Record::Chunk(chunk)) = records.next().await? else { return Err(unexpected()) };
+                self.send::<()>(ImportStep::Write { image: image.clone(), number, chunk }).await?;
+            }
+            self.send::<()>(ImportStep::Load(image.clone())).await?;
+            if mutated("restore/opened-before-all-are-loaded") {
+                self.send::<bool>(ImportStep::Open(image.span)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn fence_first(&self, spans: &[Span], step: FenceStep) -> Result<bool, crate::Error> {
+        let first =
+            spans.first().ok_or_else(|| crate::Error::unavailable("the map has no partitions yet"))?;
+        self.send(step(first.clone())).await
+    }
+
+    async fn fence_all(&self, step: FenceStep) -> Result<(), crate::Error> {
+        for_each(self.admin.spans().await?, |span| self.send::<bool>(step(span))).await
+    }
+
+    async fn send<T: Payload>(&self, step: ImportStep) -> Result<T, crate::Error> {
+        self.admin.call(AdminRequest::Import { id: self.summary.id(), step }).await
+    }
+}
+
+/// Converts the error of fencing a partition. Only a refusal proves that this call has not fenced the partition.
+fn refusal(error: crate::Error) -> Error {
+    match error {
+        crate::Error::Refused { reason } => Error::failed(format!("{reason}; nothing was restored")),
+        error => Error::incomplete(error),
+    }
+}
+
+/// Checks that splits can give the `cluster` exactly the spans of the `backup`.
+fn check_layout(backup: &[Span], cluster: &[Span]) -> Result<(), Error> {
+    let problem = match (backup.first(), cluster.first()) {
+        (Some(Span::Slot { count, .. }), _) if backup != cluster => {
+            format!("the backup has {count} hash partitions; start the new cluster with `by_hash({count})`")
+        }
+        (Some(Span::Range(_)), Some(Span::Slot { .. })) => {
+            "the backup has ranges; start the new cluster with `by_range`".to_owned()
+        }
+        _ => {
+            let start = |span: &Span| span.range().map(|range| range.start.clone());
+            let lacks = |cut: &_| backup.binary_search_by_key(&Some(Clone::clone(cut)), start).is_err();
+            let Some(cut) = cluster.iter().filter_map(start).find(lacks) else { return Ok(()) };
+            format!(
+                "the cluster has a boundary at {cut}, which the backup lacks; start the new cluster without that boundary"
+            )
+        }
+    };
+    Err(Error::failed(format!("{problem}; nothing was restored")))
+}

@@ -1,0 +1,209 @@
+//! Backup and restore of a [`Table`]. A backup holds the value of every key at one timestamp, and no history, locks or outcomes.
+
+use bytes::Bytes;
+use quorate_partitions::backup::{Error, Header, Record, Records, Summary, Writer};
+use quorate_partitions::{Key, KeyRange, Map, PartitionsAdmin, Span};
+use tokio::io::{AsyncRead, AsyncSeek, AsyncWrite};
+
+use crate::mutation::mutated;
+use crate::table::Table;
+use crate::time::HybridTime;
+use crate::{BulkLoad, Entry, Scan};
+
+/// Maximum number of attempts for a page or a batch. Each attempt takes up to `request_deadline`.
+const ATTEMPTS_MAX: usize = 6;
+/// Bytes of keys and values from which a restore loads a batch.
+const BATCH_BYTES: usize = 4 << 20;
+/// Approximate memory of a row without its key and value, in bytes.
+const ROW_BYTES: usize = 64;
+
+impl Table {
+    /// Writes a backup of the table to `to`, while transactions, splits and moves continue. Holds 1 page of a scan in memory at a time.
+    ///
+    /// The backup is consistent at one timestamp, and includes every commit that was acknowledged before this call. The partitions
+    /// [hold](Self::hold) the versions of that timestamp until the backup ends. If `to` is a file, the caller must sync it.
+    ///
+    /// # Errors
+    /// [`Error::Failed`] if a partition stays unavailable, or if a remote table may not administer. `to` then holds an incomplete backup,
+    /// which a restore refuses.
+    pub async fn backup(&self, to: impl AsyncWrite + Unpin) -> Result<Summary, Error> {
+        self.backup_through(&self.admin()?, to).await
+    }
+
+    /// Verifies a backup, and restores it onto this table, which must be empty. See [`restore_verified`](Self::restore_verified).
+    ///
+    /// # Errors
+    /// As for [`Summary::verify`] and [`restore_verified`](Self::restore_verified).
+    pub async fn restore(&self, mut backup: impl AsyncRead + AsyncSeek + Unpin) -> Result<Summary, Error> {
+        let summary = Summary::verify(&mut backup).await?;
+        self.restore_verified(&summary, backup).await?;
+        Ok(summary)
+    }
+
+    /// Restores a backup onto this table, which must be empty. `summary` is the result of [`Summary::verify`].
+    ///
+    /// The cluster may have any number of hosts, and any partitions. Ranges are first split at the backup's boundaries. No partition serves
+    /// until all partitions have their data. The call can be repeated, also after it has succeeded.
+    ///
+    /// # Errors
+    /// [`Error::Failed`] if the table has data. After [`Error::Incomplete`], repeat the call, or call [`abort_restore`](Self::abort_restore).
+    pub async fn restore_verified(
+        &self,
+        summary: &Summary,
+        backup: impl AsyncRead + AsyncSeek + Unpin,
+    ) -> Result<(), Error> {
+        self.restore_through(&self.admin()?, summary, backup).await
+    }
+
+    /// Drops the data of an incomplete restore of this backup, so that the table is empty and serves.
+    ///
+    /// # Errors
+    /// [`Error::Failed`] if a partition has already served restored data. After [`Error::Incomplete`], repeat the call.
+    pub async fn abort_restore(&self, summary: &Summary) -> Result<(), Error> {
+        self.admin()?.check_may_restore(summary).await?;
+        let load = self.bulk_load(summary.id());
+        retry(|| load.abort()).await.map_err(refusal)
+    }
+
+    pub(crate) async fn backup_through(
+        &self,
+        admin: &PartitionsAdmin,
+        to: impl AsyncWrite + Unpin,
+    ) -> Result<Summary, Error> {
+        let (header, _) = admin.begin_backup().await?;
+        let hold = self.hold(KeyRange::all()).await.map_err(Error::failed)?;
+        let header = Header {
+            timestamp: Some(hold.timestamp().wall().0 << u16::BITS | u64::from(hold.timestamp().counter())),
+            ..header
+        };
+        let scan = hold.scan();
+        if mutated("backup/history-not-held") {
+            hold.release().await;
+            return self.write_rows(Writer::begin(to, header).await?, scan).await;
+        }
+        let written = async { self.write_rows(Writer::begin(to, header).await?, scan).await }.await;
+        hold.release().await;
+        written
+    }
+
+    pub(crate) async fn restore_through(
+        &self,
+        admin: &PartitionsAdmin,
+        summary: &Summary,
+        backup: impl AsyncRead + AsyncSeek + Unpin,
+    ) -> Result<(), Error> {
+        admin.check_may_restore(summary).await?;
+        let (load, timestamp) = (self.bulk_load(summary.id()), timestamp_of(summary)?);
+        let records = Records::open(summary, backup).await?;
+        retry(|| load.begin(timestamp)).await.map_err(refusal)?;
+        admin.split_like(summary).await.map_err(Error::incomplete)?;
+        load_rows(&load, records).await.map_err(Error::incomplete)?;
+        retry(|| load.finish()).await.map_err(Error::incomplete)
+    }
+
+    fn admin(&self) -> Result<PartitionsAdmin, Error> {
+        self.coordinator().route().admin().ok_or_else(|| Error::failed("this table has no admin client"))
+    }
+
+    async fn write_rows(
+        &self,
+        mut writer: Writer<impl AsyncWrite + Unpin>,
+        mut scan: Scan,
+    ) -> Result<Summary, Error> {
+        // The route's map may be stale. The boundaries only determine how a restore splits the ranges.
+        for span in self.known_spans() {
+            writer.append(&Record::Span(span)).await?;
+        }
+        let mut attempts = 0;
+        loop {
+            attempts += 1;
+            let rows: Vec<(Key, Bytes)> = match scan.next_page().await {
+                Ok(Some(page)) => page.into_iter().map(Entry::into_raw).collect(),
+                Ok(None) => return writer.finish().await,
+                Err(error) if may_pass(&error) && attempts < ATTEMPTS_MAX => continue,
+                Err(error) => return Err(Error::failed(error)),
+            };
+            let last = rows.last().map(|(key, _)| key.clone()).unwrap_or_default();
+            writer.append(&Record::Rows(rows)).await?;
+            if mutated("backup/page-at-current-time") {
+                let rest = KeyRange::starting_at([last.as_ref(), &[0]].concat());
+                scan = self.scan(rest).await.map_err(Error::failed)?;
+            }
+            attempts = 0;
+        }
+    }
+
+    /// Returns spans that cover every key exactly once, by the route's map.
+    fn known_spans(&self) -> Vec<Span> {
+        let (route, mut spans, mut next) = (self.coordinator().route(), Vec::new(), Some(Key::default()));
+        while let Some(start) = next.take() {
+            match route.span_of(start.as_ref()) {
+                Some(Span::Slot { count, .. }) => {
+                    return (0..count).map(|index| Span::Slot { index, count }).collect();
+                }
+                span => {
+                    next = span
+                        .and_then(|span| span.range()?.end.clone())
+                        .filter(|_| spans.len() + 1 < Map::PARTITIONS_MAX);
+                    spans.push(Span::Range(KeyRange { start, end: next.clone() }));
+                }
+            }
+        }
+        spans
+    }
+}
+
+/// Converts the error of a step that changes nothing if it is refused.
+fn refusal(error: crate::Error) -> Error {
+    match error {
+        crate::Error::Refused { reason } => Error::failed(reason),
+        error => Error::incomplete(error),
+    }
+}
+
+/// Returns true if a later attempt may succeed.
+const fn may_pass(error: &crate::Error) -> bool {
+    matches!(error, crate::Error::Unavailable { .. } | crate::Error::Conflict)
+}
+
+/// Runs `step` until it succeeds, fails permanently, or has had all its attempts.
+async fn retry<F: Future<Output = Result<(), crate::Error>>>(
+    step: impl Fn() -> F,
+) -> Result<(), crate::Error> {
+    for _ in 1..ATTEMPTS_MAX {
+        match step().await {
+            Err(error) if may_pass(&error) => {}
+            result => return result,
+        }
+    }
+    step().await
+}
+
+/// Writes all rows in batches. Fails if the backup has changed since its verification.
+async fn load_rows(
+    load: &BulkLoad,
+    mut records: Records<'_, impl AsyncRead + AsyncSeek + Unpin>,
+) -> Result<(), Error> {
+    let (mut batch, mut bytes, mut is_last) = (Vec::new(), 0, false);
+    while !is_last {
+        match records.next().await? {
+            Some(Record::Rows(rows)) => {
+                bytes += rows.iter().map(|(key, value)| ROW_BYTES + key.0.len() + value.len()).sum::<usize>();
+                batch.extend(rows);
+            }
+            record => is_last = record.is_none(),
+        }
+        if bytes >= BATCH_BYTES || is_last {
+            retry(|| load.write(batch.clone())).await.map_err(Error::failed)?;
+            (batch, bytes) = (Vec::new(), 0);
+        }
+    }
+    Ok(())
+}
+
+/// Returns the timestamp at which a table's backup is consistent.
+pub(crate) fn timestamp_of(summary: &Summary) -> Result<HybridTime, Error> {
+    let bits =
+        summary.timestamp.ok_or_else(|| Error::failed("the backup holds plain partitions, not a table"))?;
+    Ok(HybridTime::from_parts(bits >> u16::BITS, bits as u16))
+}

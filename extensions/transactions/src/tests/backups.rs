@@ -1,0 +1,154 @@
+//! Backups of a table under faults, splits and moves, and their restore.
+
+use std::collections::BTreeMap;
+use std::io::Cursor;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use consensus_api::Payload;
+use futures::executor::block_on;
+use futures::future::join;
+use quorate_partitions::backup::{Error, Reader, Record, Summary};
+use testkit::hosts::Process;
+use tokio::io::{AsyncReadExt, duplex};
+
+use super::clients::{ClientState, KEYS, Plan, stored};
+use super::history::{Lists, Operation, Response, Violation};
+use super::world::{App, Backend, HOSTS, Scenario, World};
+use super::{more_seeds, scenario};
+use crate::backup::timestamp_of;
+
+/// Takes a backup into an output that accepts 16 bytes for each `pause`.
+async fn take(app: &App, process: &Process, pause: Duration) -> Result<(Summary, Vec<u8>), Error> {
+    let (to, mut from) = duplex(16);
+    let receive = async {
+        let mut bytes = Vec::new();
+        while (&mut from).take(16).read_to_end(&mut bytes).await.unwrap() > 0 {
+            process.sleep(pause).await;
+        }
+        bytes
+    };
+    let admin = app.partitions.as_ref().unwrap().admin();
+    let (summary, bytes) = join(app.table.backup_through(&admin, to), receive).await;
+    Ok((summary?, bytes))
+}
+
+/// Returns the list of each key in a backup. A key that occurs twice has its values twice.
+fn lists_in(backup: &[u8]) -> Lists {
+    let mut rows = BTreeMap::<Bytes, Vec<u32>>::new();
+    let mut reader = block_on(Reader::open(backup)).unwrap();
+    while let Some((_, record)) = block_on(reader.next()).unwrap() {
+        let Record::Rows(page) = record else { continue };
+        for (key, value) in page {
+            rows.entry(key.0).or_default().extend(Vec::<u32>::decode(value).unwrap());
+        }
+    }
+    let list =
+        |key| stored(&[key]).iter().filter_map(|name| rows.get(&name[..])).flatten().copied().collect();
+    (0..KEYS).map(|key| (key, list(key))).collect()
+}
+
+/// Takes backups, and records each as a read of all keys, so that the checkers of reads apply. Counts the complete backups.
+async fn take_repeatedly(
+    app: App,
+    process: Process,
+    state: Arc<Mutex<ClientState>>,
+    count: Arc<Mutex<usize>>,
+) {
+    while !state.lock().unwrap().is_over {
+        let began = Some(process.stamp());
+        if let Ok((summary, bytes)) = take(&app, &process, Duration::from_millis(100)).await {
+            let response = Response {
+                ended: process.stamp(),
+                read: lists_in(&bytes),
+                timestamp: timestamp_of(&summary).ok(),
+            };
+            state.lock().unwrap().history.0.push(Operation {
+                began,
+                responses: vec![response],
+                ..Operation::default()
+            });
+            *count.lock().unwrap() += 1;
+        }
+        process.sleep(Duration::from_secs(1)).await;
+    }
+}
+
+/// Runs clients and backups, and checks all properties. Returns the number of complete backups.
+fn simulate(scenario: Scenario, has_faults: bool) -> Result<usize, Violation> {
+    let (mut world, count) = (World::new(scenario), Arc::<Mutex<usize>>::default());
+    world.start_clients(if has_faults { 8 } else { 0 });
+    for _ in 0..if has_faults { 2 } else { 1 } {
+        for host in [1, HOSTS] {
+            let (state, count) = (world.shared_state.clone(), count.clone());
+            world.sim.spawn(host, move |app, process| take_repeatedly(app, process, state, count));
+        }
+        if has_faults {
+            world.run_with_faults(15);
+        } else {
+            world.sim.run_for(scenario.time_unit() * 20);
+        }
+    }
+    world.finish_and_check()?;
+    Ok(*count.lock().unwrap())
+}
+
+/// A backup takes several seconds here, and the history retention is 1.5 s.
+#[test]
+pub(super) fn backup_slower_than_history_retention_is_consistent() {
+    assert!(simulate(Scenario::new(Backend::Raft, 1), false).unwrap() >= 2);
+}
+
+#[test]
+#[ignore = "computes for long"]
+fn backups_under_random_faults_keep_properties() {
+    let run = |seed: u64| {
+        let backend = if seed % 3 == 1 { Backend::MultiPaxos } else { Backend::Raft };
+        simulate(scenario(backend, seed), true)
+            .unwrap_or_else(|violation| panic!("seed {seed}: {violation:?}"))
+    };
+    let backups: usize = more_seeds(4).map(run).sum();
+    println!("{backups} backups are complete");
+    assert!(backups > 0);
+}
+
+fn restore(world: &mut World, summary: &Summary, bytes: &[u8]) -> Result<(), Error> {
+    let (summary, bytes) = (summary.clone(), Cursor::new(bytes.to_vec()));
+    world.on(2, async move |app| {
+        app.table.restore_through(&app.partitions.unwrap().admin(), &summary, bytes).await
+    })
+}
+
+fn append_to_all(world: &mut World, number: u32) {
+    let keys: Vec<u8> = (0..KEYS).collect();
+    world.on(1, async move |app| Plan::appending(number, &keys).run(app.table, None).await.unwrap());
+}
+
+#[test]
+fn restore_interrupted_serves_nothing_and_keeps_data_when_repeated() {
+    let mut source = World::new(Scenario::new(Backend::Raft, 1));
+    append_to_all(&mut source, 1);
+    source.on(1, async |app| app.partitions.unwrap().split("c").await.unwrap());
+    let backup = source.sim.call(1, async |app, process| take(&app, &process, Duration::ZERO).await);
+    let (summary, bytes) = backup.unwrap().unwrap();
+    append_to_all(&mut source, 2);
+    assert!(
+        matches!(restore(&mut source, &summary, &bytes), Err(Error::Failed { .. })),
+        "the table has data"
+    );
+    assert_eq!(source.read(1, [0]).unwrap()[&0], [1, 2]);
+
+    for is_hashed in [false, true] {
+        let mut target = World::new(Scenario { is_hashed, ..Scenario::new(Backend::Raft, 2) });
+        let interrupted = restore(&mut target, &summary, &bytes[..bytes.len() - 1]);
+        assert!(matches!(interrupted, Err(Error::Incomplete { .. })), "{interrupted:?}");
+        assert!(matches!(target.read(3, [0]), Err(crate::Error::Unavailable { .. })));
+        restore(&mut target, &summary, &bytes).unwrap();
+        assert_eq!(target.read(3, 0..KEYS).unwrap(), lists_in(&bytes));
+        assert_eq!(target.on(2, async |app| app.partitions.unwrap().map().partitions().len()), 4);
+        append_to_all(&mut target, 3);
+        restore(&mut target, &summary, &bytes).unwrap();
+        assert!(target.read(3, 0..KEYS).unwrap().values().all(|list| *list == [1, 3]));
+    }
+}
