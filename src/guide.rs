@@ -1,98 +1,71 @@
-//! The manual. Its pages are also files, in the directory `docs` of the repository.
+//! The manual. Its pages are the files in the directory `docs` of the repository. `cargo xtask ci book` builds them as a searchable book,
+//! which also has the diagrams and the pages for maintainers.
 //!
-//! | guide | |
+//! | part | pages |
 //! |---|---|
-//! | [Getting started](getting_started) | from `cargo new` to three nodes with TCP, files and a client |
-//! | [Concepts](concepts) | the terms, and what they are called in the API |
-//! | [Writing a state machine](state_machine) | what `apply` must never do, encodings, and a large state |
-//! | [A state on disk](disk_state) | replicating SQLite or another embedded database |
-//! | [Timers, events and changes](events) | timers, the outbox, change streams, and the members with their labels |
-//! | [Testing a service](testing_a_service) | your state machine or database on a simulated cluster with crashes |
-//! | [Writes, reads and errors](requests) | which read level to choose; whether a failed request happened, and may be retried |
-//! | [Clients](clients) | exactly-once clients in other processes, their limits, and how to secure their port |
-//! | [The service's own port](own_port) | members and clients on your HTTP server's port, a Unix socket or any other stream |
-//! | [Groups](groups) | thousands of logs in one process, with one directory and one port |
-//! | [Partitions](partitions), [Transactions](transactions) | one state over many groups, and commits that span them |
-//! | [Coordination](coordination) | locks, elections, leases, watches and settings for the instances of a service |
-//! | [Engines](engines) | Raft, Multi-Paxos or leaderless Paxos, and how to switch |
-//! | [In place of etcd](etcd) | a server that etcd's clients work with |
-//! | [Comparison](comparison) | when openraft, raft-rs or etcd is the better choice |
-//!
-//! | operations | |
-//! |---|---|
-//! | [Deployment](deployment) | what must be right before production |
-//! | [Rotation](rotation) | replacing secrets, passwords and certificates without downtime |
-//! | [Configuration](configuration) | every option: its default, its range, and when to change it |
-//! | [An operator's day](operating) | first start, a new machine, a dead one, backup, upgrade, restore |
-//! | [Membership](membership) | adding, replacing, moving and removing nodes |
-//! | [Discovery](discovery) | machines that find each other, and replace dead members |
-//! | [Monitoring](monitoring) | metrics, alerts, the dashboard, and log lines |
-//! | [Recovery](recovery) | damaged and lost disks, a lost majority, backups |
-//! | [Scrub and repair](scrub) | how a node finds and replaces damaged files |
-//! | [Storage errors](storage_errors) | what each message of the log means |
-//! | [Upgrading](upgrading) | new versions of your service and of quorate |
-//! | [Questions and answers](faq) | no leader, many elections, slow writes |
-//!
-//! | extending and reference | |
-//! |---|---|
-//! | [Custom storage](custom_storage), [custom transport](custom_transport), [custom engine](custom_engine) | what each must guarantee, and the test that proves it |
-//! | [Log format](log_format), [wire format](wire_format) | every byte on disk and between processes |
-//! | [Performance](performance), [Tuning](tuning) | how fast it is, what limits it, and what makes it faster |
+//! | Tutorial | [Getting started](getting_started), [Operating a cluster](operating), [Concepts](concepts) |
+//! | Guides: a service | [Writing a state machine](state_machine), [A state on disk](disk_state), [Writes, reads and errors](requests), [Clients](clients), [Timers, events and changes](events), [Testing a service](testing_a_service), [Sharing the service's port](own_port), [Engines](engines) |
+//! | Guides: many logs | [Groups](groups), [Partitions](partitions), [Transactions](transactions) |
+//! | Guides: extending | [Coordination](coordination), [Custom storage](custom_storage), [Custom transport](custom_transport), [Custom engine](custom_engine) |
+//! | Operations | [Deployment](deployment), [Membership](membership), [Discovery](discovery), [Health](health), [Monitoring](monitoring), [Troubleshooting](faq), [Rotation](rotation), [Upgrading](upgrading), [Backup and recovery](recovery), [Scrub and repair](scrub), [Tuning](tuning), [quorate-etcd](etcd) |
+//! | Reference | [Guarantees](guarantees), [Configuration](configuration), [Storage errors](storage_errors), [Performance](performance), [Comparison](comparison), [Log format](log_format), [Wire format](wire_format) |
 
-/// Declares a module for each page. In the files, the links between pages lead to files. Here they lead to modules, because Markdown uses
-/// the first definition of a link, and these come before the page.
+/// Declares a module for each page, and appends the script that adapts the page's links to rustdoc.
 macro_rules! pages {
     ($($(#[$when:meta])* $module:ident $name:literal,)*) => {
         pages! {
-            concat!($("[", $name, "]: crate::guide::", stringify!($module), "\n"),*);
+            concat!("<script>", include_str!("guide.js"), "linkPagesToModules([", $("'", $name, "',",)* "]);</script>");
             $($(#[$when])* $module $name,)*
         }
     };
-    ($links:expr; $($(#[$when:meta])* $module:ident $name:literal,)*) => {$(
+    ($script:expr; $($(#[$when:meta])* $module:ident $name:literal,)*) => {$(
         $(#[$when])*
-        #[doc = $links]
         // Only rustdoc reads the page. Otherwise each edit of the manual would rebuild this crate and all tests.
         #[cfg_attr(any(doc, doctest), doc = include_str!(concat!("../docs/", $name, ".md")))]
+        #[doc = ""]
+        #[doc = $script]
         pub mod $module {}
     )*};
 }
 
 pages! {
     getting_started "getting-started",
+    operating "operating",
     concepts "concepts",
-    state_machine "state-machine",
+    // The examples of these 3 pages need a feature that is not a default.
+    #[cfg(any(not(doctest), feature = "json"))] state_machine "state-machine",
+    #[cfg(any(not(doctest), feature = "tls"))] clients "clients",
+    #[cfg(any(not(doctest), feature = "paxos"))] engines "engines",
     disk_state "disk-state",
+    requests "requests",
     events "events",
     testing_a_service "testing-a-service",
-    requests "requests",
-    clients "clients",
     own_port "own-port",
     groups "groups",
     // The extension crates test the examples of these 3 pages, so that this crate's doctests need not build those crates.
     #[cfg(not(doctest))] partitions "partitions",
     #[cfg(not(doctest))] transactions "transactions",
     #[cfg(not(doctest))] coordination "coordination",
-    engines "engines",
-    etcd "etcd",
-    comparison "comparison",
-    deployment "deployment",
-    rotation "rotation",
-    discovery "discovery",
-    configuration "configuration",
-    operating "operating",
-    membership "membership",
-    health "health",
-    monitoring "monitoring",
-    recovery "recovery",
-    scrub "scrub",
-    storage_errors "storage-errors",
-    upgrading "upgrading",
-    faq "faq",
     custom_storage "custom-storage",
     custom_transport "custom-transport",
     custom_engine "custom-engine",
+    deployment "deployment",
+    membership "membership",
+    discovery "discovery",
+    health "health",
+    monitoring "monitoring",
+    faq "faq",
+    rotation "rotation",
+    upgrading "upgrading",
+    recovery "recovery",
+    scrub "scrub",
+    tuning "tuning",
+    etcd "etcd",
+    guarantees "guarantees",
+    configuration "configuration",
+    storage_errors "storage-errors",
+    performance "performance",
+    comparison "comparison",
     log_format "log-format",
     wire_format "wire-format",
-    performance "performance",
-    tuning "tuning",
 }

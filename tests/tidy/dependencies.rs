@@ -68,6 +68,7 @@ const ALLOWED: [(&str, &[&str], &[&str]); 19] = [
             "quorate-coordination",
             "quorate-discovery",
             "quorate-partitions",
+            "quorate-status-page",
             "quorate-testkit",
             "quorate-transactions",
         ],

@@ -74,16 +74,61 @@ fn missing_pages(source: &Source, exists: impl Fn(&str) -> bool) -> Vec<String> 
     missing.map(|path| format!("{}: mentions {path}, which is not there", source.path)).collect()
 }
 
-/// Returns a violation for each link in `page` to a local file that does not exist.
-fn broken_links(page: &Source, exists: impl Fn(&str) -> bool) -> Vec<String> {
+/// Returns the lines of a page that are outside of code blocks.
+fn prose(text: &str) -> impl Iterator<Item = &str> {
+    let mut is_code = false;
+    text.lines().filter(move |line| {
+        is_code ^= line.trim_start().starts_with("```");
+        !is_code
+    })
+}
+
+/// Returns the anchors of a page's headings, as git hosts and mdBook derive them.
+fn anchors(text: &str) -> impl Iterator<Item = String> {
+    prose(text).filter(|line| line.starts_with('#')).map(|heading| {
+        let title = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+        title.chars().filter(|c| c.is_alphanumeric() || "-_".contains(*c)).collect()
+    })
+}
+
+/// Returns a violation for each link in `page` to a local file or a heading that does not exist. `read` returns the text of a file.
+fn broken_links(page: &Source, read: impl Fn(&str) -> Option<String>) -> Vec<String> {
     let directory =
         page.path.rsplit_once('/').map_or(String::new(), |(directory, _)| format!("{directory}/"));
-    let inline = page.text.split("](").skip(1).filter_map(|rest| rest.split([')', '#']).next());
-    let defined = page.text.lines().filter_map(|line| line.strip_prefix('[')?.split_once("]: "));
-    let targets = inline.chain(defined.map(|(_, target)| target));
-    let local = targets.filter(|target| !target.is_empty() && !target.contains(':'));
-    let broken = local.filter(|target| !exists(&format!("{directory}{target}")));
+    let inline = prose(&page.text).flat_map(|line| line.split("](").skip(1));
+    let inline = inline.filter_map(|rest| rest.split(')').next());
+    let defined = prose(&page.text).filter_map(|line| line.strip_prefix('[')?.split_once("]: "));
+    let targets = inline.chain(defined.map(|(_, target)| target)).filter(|target| !target.contains(':'));
+    let broken = targets.filter(|target| {
+        let (path, anchor) = target.split_once('#').unwrap_or((target, ""));
+        let text =
+            if path.is_empty() { Some(page.text.clone()) } else { read(&format!("{directory}{path}")) };
+        text.is_none_or(|text| !anchor.is_empty() && !anchors(&text).any(|found| found == anchor))
+    });
     broken.map(|target| format!("{}: links to {target}, which is not there", page.path)).collect()
+}
+
+/// Returns a violation if `page` is in `docs/`, and has Rust code that no doctest of `sources` compiles.
+fn uncompiled_code(page: &Source, sources: &[Source]) -> Option<String> {
+    let name = page.path.strip_prefix("docs/")?.strip_suffix(".md")?;
+    let blocks: Vec<&str> =
+        page.text.lines().filter_map(|line| line.trim().strip_prefix("```rust")).collect();
+    if blocks.iter().any(|attributes| attributes.contains("ignore")) {
+        return Some(format!(
+            "{}: has a Rust block with `ignore`; make it compile, with `no_run`",
+            page.path
+        ));
+    }
+    let (path, in_guide) = (format!("/docs/{name}.md\")"), format!(" \"{name}\","));
+    let includes = |source: &Source| {
+        source.text.lines().any(|line| match source.path.as_str() {
+            "src/guide.rs" => line.ends_with(&in_guide) && !line.contains("#[cfg(not(doctest))]"),
+            _ => line.contains("doc = include_str!(") && line.contains(&path),
+        })
+    };
+    (!blocks.is_empty() && !sources.iter().any(includes)).then(|| {
+        format!("{}: no doctest compiles its Rust code; include the page under `#[cfg(doctest)]`", page.path)
+    })
 }
 
 /// Returns the names of all third-party crates that members use, without duplicates.
@@ -126,7 +171,14 @@ fn every_page_of_docs_is_in_the_index() {
 
 #[test]
 fn no_link_is_broken() {
-    assert_none(files("md").iter().flat_map(|page| broken_links(page, exists)));
+    let read = |path: &str| exists(path).then(|| page(path));
+    assert_none(files("md").iter().flat_map(|page| broken_links(page, read)));
+}
+
+#[test]
+fn rust_code_of_every_page_is_compiled() {
+    let sources = files("rs");
+    assert_none(files("md").iter().filter_map(|page| uncompiled_code(page, &sources)));
 }
 
 #[test]
@@ -192,10 +244,29 @@ fn unjustified_unused_or_unlisted_dependency_is_reported() {
 fn unlisted_page_and_broken_link_are_reported() {
     let paths = ["README.md", INDEX, "docs/a.md", "docs/dev/a.md"].map(String::from);
     assert_eq!(unlisted_pages(&paths, "- [A](a.md)"), ["docs/SUMMARY.md does not list dev/a.md"]);
-    let text = "[a](a.md#x) [b] [here](#here) [there](https://example.org/c.md)\n\n[b]: b.md";
-    let found = broken_links(&Source::new("docs/index.md", text), |path| path == "docs/a.md");
-    assert_eq!(found, ["docs/index.md: links to b.md, which is not there"]);
+    let text = "# Here\n[a](a.md#the-x_y) [b] [c](#here) [d](https://example.org/d.md) [e](a.md#code) [f](#there)\n\n[b]: b.md";
+    let read = |path: &str| (path == "docs/a.md").then(|| "## The `X_y`?\n```sh\n# code\n```".to_owned());
+    let expected =
+        ["a.md#code", "#there", "b.md"].map(|to| format!("docs/index.md: links to {to}, which is not there"));
+    assert_eq!(broken_links(&Source::new("docs/index.md", text), read), expected);
     let source = Source::new("src/lib.rs", "//! See `docs/a.md`, docs/b.md and docs/.\n");
     let found = missing_pages(&source, |path| path == "docs/a.md");
     assert_eq!(found, ["src/lib.rs: mentions docs/b.md, which is not there"]);
+}
+
+#[test]
+fn ignored_or_untested_rust_block_is_reported() {
+    let sources = [
+        Source::new("src/guide.rs", "    a \"a\",\n    #[cfg(not(doctest))] b \"b\",\n"),
+        Source::new("c/src/lib.rs", "#[doc = include_str!(\"../../docs/c.md\")]\n"),
+    ];
+    let is_reported = |name: &str, block: &str| {
+        uncompiled_code(&Source::new(&format!("docs/{name}.md"), block), &sources).is_some()
+    };
+    assert!(
+        !is_reported("a", "```rust,no_run") && !is_reported("c", "```rust") && !is_reported("d", "```sh")
+    );
+    assert!(
+        is_reported("a", "```rust,ignore") && is_reported("b", "```rust") && is_reported("d", "  ```rust")
+    );
 }

@@ -3,6 +3,7 @@
 //! [`steps`] has the table of all checks, and [`runner`] runs them. The other modules implement the steps.
 
 mod bench;
+mod book;
 mod foreign;
 mod lint;
 mod outside;

@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use xshell::{Shell, cmd};
 
-use crate::project::Project;
+use crate::project::{Project, require};
 use crate::server::Server;
 use crate::suites::TestBuild;
 
@@ -16,12 +16,15 @@ pub(crate) fn released(project: &Project) -> Result<()> {
     Ok(cmd!(sh, "tests/released/check").run()?)
 }
 
-/// Runs the manual's first service with quorate from a git URL.
+/// Runs the manual's 2 tutorials with quorate from a git URL.
 pub(crate) fn from_git(project: &Project) -> Result<()> {
+    let TestBuild { programs, .. } = TestBuild::new(project)?;
     let sh = project.shell()?;
     let directory = sh.create_temp_dir()?;
     let url = commit_working_tree(&sh, directory.path())?;
-    run_counter(project, directory.path(), &format!("{{ git = {url:?} }}"), "")
+    let dependency = format!("{{ git = {url:?} }}");
+    run_counter(project, directory.path(), &dependency, "")?;
+    operate_counter(project, &directory.path().join("counter"), &dependency, programs.as_std_path())
 }
 
 /// Runs the manual's first service with quorate from the archives that `cargo publish` would upload.
@@ -63,13 +66,17 @@ fn commit_working_tree(sh: &Shell, directory: &Path) -> Result<String> {
     Ok(format!("file://{}", repository.display()))
 }
 
+/// Returns the contents of the code blocks of `page` that have this language.
+fn code_blocks<'a>(page: &'a str, language: &'a str) -> impl Iterator<Item = &'a str> {
+    let blocks = page.split("\n```").skip(1).step_by(2);
+    blocks.filter_map(move |block| Some(block.strip_prefix(language)?.split_once('\n')?.1))
+}
+
 /// Builds the program of `docs/getting-started.md`, and counts on 3 nodes while a node is killed.
 fn run_counter(project: &Project, directory: &Path, dependency: &str, patches: &str) -> Result<()> {
     let sh = project.shell()?;
     let page = sh.read_file("docs/getting-started.md")?;
-    let block =
-        page.split_once("\n```rust").and_then(|(_, rest)| rest.split_once('\n')?.1.split_once("\n```"));
-    let program = block.context("docs/getting-started.md has no program")?.0;
+    let program = code_blocks(&page, "rust").next().context("docs/getting-started.md has no program")?;
     let manifest = format!(
         r#"[workspace]
 
@@ -104,4 +111,35 @@ tracing-subscriber = "0.3"
     add("40", 40)?;
     drop(first);
     add("2", 42)
+}
+
+/// Builds the program of `docs/operating.md` in the crate of the first tutorial, and runs the page's commands from the first start on.
+/// `programs` is the directory of `quorate` and `counter`.
+fn operate_counter(project: &Project, counter: &Path, dependency: &str, programs: &Path) -> Result<()> {
+    let sh = project.shell()?;
+    require(&sh, &["bash", "openssl", "timeout"])?;
+    let page = sh.read_file("docs/operating.md")?;
+    let (setup, steps) =
+        page.split_once("\n## First start").context("docs/operating.md has no first start")?;
+    let program = code_blocks(setup, "rust").next().context("docs/operating.md has no program")?;
+    sh.change_dir(counter);
+    let dependencies = format!("[dependencies]\nquorate-status-page = {dependency}");
+    sh.write_file("Cargo.toml", sh.read_file("Cargo.toml")?.replace("[dependencies]", &dependencies))?;
+    sh.write_file("src/main.rs", program)?;
+    cmd!(sh, "cargo build -q").run()?;
+
+    let commands = code_blocks(steps, "sh").collect::<Vec<_>>().join("\n");
+    let script = format!("PATH=$1:$PATH\ntrap 'kill -9 $(jobs -p) 2>/dev/null || true' EXIT\n{commands}\n");
+    sh.write_file("tutorial.sh", script)?;
+    let output = cmd!(sh, "timeout 300 bash -e tutorial.sh {programs}").read()?;
+    // A comment after each call of the client states the expected output.
+    let totals = |text: &str| -> Vec<String> {
+        text.lines().filter_map(|line| Some(line.split_once("the counter is ")?.1.to_owned())).collect()
+    };
+    let (printed, expected) = (totals(&output), totals(&commands));
+    ensure!(
+        !printed.is_empty() && printed == expected,
+        "the counter was {printed:?} instead of {expected:?}"
+    );
+    Ok(())
 }

@@ -5,7 +5,7 @@ use anyhow::{Context, Result, ensure};
 use self::Lane::{Background, Foreground};
 use self::Tier::{Ci, Full};
 use crate::project::Project;
-use crate::{bench, foreign, lint, outside, platforms, simulation, suites};
+use crate::{bench, book, foreign, lint, outside, platforms, simulation, suites};
 
 /// When a step must pass.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,6 +49,7 @@ const STEPS: &[Step] = &[
     step(Ci, Background, "format", lint::format, "rustfmt on all code"),
     step(Ci, Background, "dependencies", lint::dependencies, "cargo-deny: licences, sources and duplicate versions"),
     step(Ci, Background, "workflow", lint::workflow, "actionlint on the GitHub Actions workflow"),
+    step(Ci, Background, "book", book::build, "the manual builds as a book, without dead links"),
     step(Ci, Background, "clippy", lint::clippy, "clippy on the workspace with all features"),
     step(Ci, Background, "features", lint::features, "clippy on the library with each feature alone, and on each program alone"),
     step(Ci, Background, "rustdoc", lint::rustdoc, "the API documentation, without warnings"),
@@ -60,7 +61,7 @@ const STEPS: &[Step] = &[
     step(Ci, Foreground, "doctests", suites::doctests, "the code in the API documentation and in the manual"),
     step(Ci, Foreground, "simulation", simulation::sample, "a fixed range of seeds on each engine"),
     step(Ci, Foreground, "released", outside::released, "programs, data and protocols of released versions"),
-    step(Ci, Foreground, "outside", outside::from_git, "the manual's first service, with quorate from a git URL"),
+    step(Ci, Foreground, "outside", outside::from_git, "the manual's 2 tutorials, with quorate from a git URL"),
 
     step(Full, Background, "features-all-targets", lint::features_of_all_targets, "clippy on tests, examples and benchmarks with each feature alone, and on each package alone"),
     step(Full, Background, "platforms", platforms::check, "the oldest supported Rust, for Linux, macOS and Windows"),
