@@ -68,7 +68,6 @@ impl<S: Partition> Router<S> {
     /// Makes an attempt at an exactly-once command. `command` is the encoding of the user's command.
     ///
     /// [`Error::Apart`] is final: no attempt was or will be applied. Any other error describes only this attempt.
-    #[allow(dead_code, reason = "remote clients do not send such commands yet")]
     pub(crate) async fn propose_once(
         &self,
         id: RequestId,

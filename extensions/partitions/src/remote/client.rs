@@ -18,11 +18,16 @@ use crate::partition::Partition;
 use crate::remote::config::RemoteConfig;
 use crate::remote::connection::Connector;
 use crate::remote::directory::Directory;
-use crate::remote::dispatcher::{Dispatcher, decode};
+use crate::remote::dispatcher::{Dispatcher, decode, reason_of};
 use crate::remote::protocol::Operation;
+use crate::remote::sequences::Sequences;
 use crate::router::{ScanCursor, group_by_partition};
+use crate::shard::once::Once;
 use crate::shard::request::encode_with_header;
 use crate::span::Span;
+
+const RESPONSE_NOT_KEPT: &str = "the command was applied, but its response was too large to keep for a retry";
+const UNTIMELY: &str = "the partition keeps no records of commands from that time";
 
 /// A client of [`Partitions`](crate::Partitions) in another process. Cheap to clone; clones share their connections.
 ///
@@ -37,6 +42,7 @@ pub struct RemotePartitions<S> {
 /// The state that the clones of a client share.
 struct Shared {
     dispatcher: Arc<Dispatcher>,
+    sequences: Sequences,
     /// The task that refreshes the directory. Dropping the set aborts the task.
     _tasks: JoinSet<()>,
 }
@@ -48,7 +54,7 @@ impl<S: Partition> RemotePartitions<S> {
         seeds: &[String],
         clock: Arc<dyn Clock>,
         config: RemoteConfig,
-        _client_id: u128,
+        client_id: u128,
     ) -> Result<Self, Error> {
         config.check().map_err(|error| Error::refused(error.to_string()))?;
         if seeds.is_empty() {
@@ -63,7 +69,8 @@ impl<S: Partition> RemotePartitions<S> {
         dispatcher.connect().await?;
         let mut tasks = JoinSet::new();
         tasks.spawn_on(dispatcher.clone().refresh(), &runtime);
-        Ok(Self { shared: Arc::new(Shared { dispatcher, _tasks: tasks }), admin: None, machine: PhantomData })
+        let shared = Shared { dispatcher, sequences: Sequences::new(client_id), _tasks: tasks };
+        Ok(Self { shared: Arc::new(shared), admin: None, machine: PhantomData })
     }
 
     fn dispatcher(&self) -> &Dispatcher {
@@ -105,6 +112,40 @@ impl<S: Partition> RemotePartitions<S> {
     /// with a [bound](Clock::wall_bound) is used unchanged.
     pub fn clock(&self) -> Arc<dyn Clock> {
         self.dispatcher().clock.clone()
+    }
+
+    /// Executes a command exactly once in the partition of its keys, despite lost responses, failed hosts, splits and moves. Concurrent
+    /// commands take effect in any order. If the future is dropped, the command is applied at most once.
+    ///
+    /// # Errors
+    /// After [`Error::OutcomeUnknown`] the command is applied at most once. After any other [`Error`] it is never applied.
+    pub async fn propose(&self, command: S::Command) -> Result<S::Response, Error> {
+        let (group, bytes) = (self.group_of(S::keys(&command)), encode(&command)?);
+        drop(command);
+        let (dispatcher, clock) = (self.dispatcher(), &self.dispatcher().clock);
+        let (mut in_flight, mut attempts) =
+            (self.shared.sequences.begin(clock.wall()), dispatcher.attempts());
+        let error = loop {
+            let operation = Operation::CommandOnce { id: in_flight.id, command: bytes.clone() };
+            match dispatcher
+                .send(group, operation, &mut attempts)
+                .await
+                .and_then(|result| decode(result, true))
+            {
+                Ok(Once::Applied(response)) => return Ok(response),
+                Ok(Once::Forgotten) => return Err(Error::unknown(RESPONSE_NOT_KEPT)),
+                Ok(Once::Untimely { now_ms })
+                    if !attempts.may_have_happened && clock.now() < attempts.deadline =>
+                {
+                    in_flight.reissue(now_ms, clock.wall());
+                }
+                Ok(Once::Untimely { .. }) => break Error::unavailable(UNTIMELY),
+                // The partition of the first key has no record of the command, and no partition accepts the command any more.
+                Err(Error::Apart) => return Err(Error::Apart),
+                Err(error) => break error,
+            }
+        };
+        Err(if attempts.may_have_happened { Error::unknown(reason_of(error)) } else { error })
     }
 
     /// Executes a command at most once, like [`Partitions::propose`](crate::Partitions::propose). The partition keeps no record of the

@@ -25,7 +25,7 @@ struct Endpoint {
     host: Option<NodeId>,
     /// True for an address that the user has configured. Such an address is never forgotten.
     is_seed: bool,
-    /// True from a successful probe until the next failure. Requests prefer healthy endpoints.
+    /// True from a successful probe or request until the next failure. Requests prefer healthy endpoints.
     is_healthy: bool,
     /// The value of [`Directory::choices`] when the endpoint was last chosen.
     last_choice: u64,
@@ -137,9 +137,9 @@ impl Directory {
         }
     }
 
-    pub(crate) fn record_failure(&mut self, address: &str) {
+    pub(crate) fn record_health(&mut self, address: &str, is_healthy: bool) {
         if let Some(endpoint) = self.endpoints.get_mut(address) {
-            endpoint.is_healthy = false;
+            endpoint.is_healthy = is_healthy;
         }
     }
 

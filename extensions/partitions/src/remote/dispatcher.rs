@@ -10,6 +10,7 @@ use futures::future::{join, join_all};
 use futures::stream::FuturesUnordered;
 
 use crate::error::Error;
+use crate::mutation::mutated;
 use crate::remote::clock::ClusterClock;
 use crate::remote::config::RemoteConfig;
 use crate::remote::directory::{Directory, Target};
@@ -22,7 +23,7 @@ const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
 /// The state of a request across its attempts.
 pub(crate) struct Attempts {
-    deadline: Time,
+    pub(crate) deadline: Time,
     timeout: Duration,
     /// The address of each attempt.
     tried: Vec<Arc<str>>,
@@ -97,13 +98,14 @@ impl Dispatcher {
         attempts: &mut Attempts,
     ) -> Result<Bytes, Error> {
         let request = self.request(group, operation)?;
-        let is_repeatable = !matches!(request.operation, Operation::Command(_));
+        let mut is_repeatable = !matches!(request.operation, Operation::Command(_));
+        is_repeatable |= mutated("remote/unknown-outcome-repeated");
         let mut backoff = Duration::ZERO;
         loop {
             let error = match self.attempt(&request, attempts).await {
                 Ok(result) => return Ok(result),
                 Err(error @ Error::OutcomeUnknown { .. }) if request.operation.is_command() => {
-                    attempts.may_have_happened = true;
+                    attempts.may_have_happened = !mutated("remote/unknown-outcome-forgotten");
                     if !is_repeatable {
                         return Err(error);
                     }
@@ -148,9 +150,9 @@ impl Dispatcher {
         }
         match outcome {
             Err(Error::Apart) => self.fetch_map(&target, epoch, attempts.deadline).await,
-            Err(Error::Stopped | Error::Unavailable { .. }) => {
-                self.directory().record_failure(&target.address);
-            }
+            Err(Error::Stopped) => self.directory().record_health(&target.address, false),
+            // A timeout may have been the fault of an unavailable partition, and not of this host.
+            Ok(_) => self.directory().record_health(&target.address, true),
             _ => {}
         }
         outcome
@@ -184,7 +186,7 @@ impl Dispatcher {
             None => Error::unknown(format!("{} does not respond", target.address)),
         };
         if !matches!(error, Error::Refused { .. }) {
-            self.directory().record_failure(&target.address);
+            self.directory().record_health(&target.address, false);
         }
         Err(Undelivered { error, is_handshake_failure })
     }
@@ -199,7 +201,7 @@ impl Dispatcher {
         let request = Request { cluster: self.directory().cluster, group: None, operation };
         let outcome = self.call(target, &request, deadline).await?.outcome;
         outcome.and_then(|result| decode(result, false)).map_err(|error| {
-            self.directory().record_failure(&target.address);
+            self.directory().record_health(&target.address, false);
             Undelivered { error, is_handshake_failure: false }
         })
     }

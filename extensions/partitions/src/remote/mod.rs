@@ -12,5 +12,6 @@ mod directory;
 mod dispatcher;
 pub(crate) mod policy;
 pub(crate) mod protocol;
+mod sequences;
 pub(crate) mod service;
 mod serving;

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 use crate::map::Map;
+use crate::shard::once::RequestId;
 use crate::span::Span;
 
 /// A request of a remote client.
@@ -37,6 +38,8 @@ pub(crate) enum Operation {
     Query { is_stale: bool, span: Option<Span>, query: Bytes },
     /// Executes a command without detecting duplicates. The client must not send the command again after an unknown outcome.
     Command(Bytes),
+    /// Executes a command unless its partition has applied a command with this ID. The result is a [`Once`](crate::shard::once::Once).
+    CommandOnce { id: RequestId, command: Bytes },
 }
 
 impl Operation {
@@ -44,13 +47,15 @@ impl Operation {
     pub(crate) fn payload_bytes(&self) -> usize {
         match self {
             Self::Describe { .. } | Self::Addresses => 0,
-            Self::Query { query: payload, .. } | Self::Command(payload) => payload.len(),
+            Self::Query { query: payload, .. }
+            | Self::Command(payload)
+            | Self::CommandOnce { command: payload, .. } => payload.len(),
         }
     }
 
     /// Returns true if the operation may change the state of a partition.
     pub(crate) const fn is_command(&self) -> bool {
-        matches!(self, Self::Command(_))
+        matches!(self, Self::Command(_) | Self::CommandOnce { .. })
     }
 }
 

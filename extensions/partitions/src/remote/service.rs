@@ -67,7 +67,16 @@ impl<S: Partition> Service<S> {
                     command_bytes(&Raw(self.rewrite(command, granted)?)).map_err(Error::unreadable)?;
                 encoded(&router.route::<ShardCommand<S::Command>>(bytes).await?, true)
             }
+            Operation::CommandOnce { id, command } => {
+                encoded(&router.propose_once(id, &self.rewrite(command, granted)?).await?, true)
+            }
         }
+    }
+
+    /// Returns the permission that an encoded command requires. A command that does not decode is refused later.
+    fn permission_of(&self, command: &Bytes) -> Permission {
+        let Some(policy) = &self.policy else { return Permission::Write };
+        S::Command::decode(command.clone()).map_or(Permission::Write, |command| policy.permission(&command))
     }
 
     /// Applies the policy to an encoded command.
@@ -115,12 +124,9 @@ impl<S: Partition> Extension for Service<S> {
     fn permission(&self, request: &Request) -> Permission {
         match &request.operation {
             Operation::Describe { .. } | Operation::Addresses | Operation::Query { .. } => Permission::Read,
-            // A command that does not decode is refused later.
-            Operation::Command(command) => self
-                .policy
-                .as_ref()
-                .and_then(|policy| Some(policy.permission(&S::Command::decode(command.clone()).ok()?)))
-                .unwrap_or(Permission::Write),
+            Operation::Command(command) => self.permission_of(command),
+            // The partition stores a record of the command, whatever the command does.
+            Operation::CommandOnce { command, .. } => self.permission_of(command).max(Permission::Write),
         }
     }
 

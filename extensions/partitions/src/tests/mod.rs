@@ -14,6 +14,8 @@ mod nemesis;
 pub(crate) mod properties;
 mod redundancy;
 mod reports;
+mod remote;
+mod remote_simulation;
 mod scripted;
 pub(crate) mod table;
 mod votes;
