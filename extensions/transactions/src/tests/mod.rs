@@ -14,6 +14,7 @@ mod lagging;
 mod model;
 #[path = "../../../partitions/src/tests/nemesis.rs"]
 mod nemesis;
+mod remote;
 mod scripted;
 mod segment_rotation;
 mod sweeping;

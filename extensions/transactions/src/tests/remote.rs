@@ -1,0 +1,220 @@
+//! Remote tables on real sockets, with hosts in this process.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use client::{ClientAccess, ClientListener, Permission, Secret};
+use consensus_api::{Clock, LogTime, Time, Timer};
+use futures::future::{join, join_all};
+use node::{Host, LocalNetwork, SharedMemoryLog, SystemClock};
+use quorate::Raft;
+use quorate_partitions::{Partitions, RemoteBuilder, RemoteConfig, RemotePartitions};
+
+use crate::name::Attempt;
+use crate::protocol::{Access, Command, Limits, Reply, Step, Write};
+use crate::{Error, HybridTime, Table, TableConfig, Tablet};
+
+/// A timeout that does not expire even on a slow machine.
+const LONG: Duration = Duration::from_secs(200);
+const YEAR_MS: i64 = 365 * 24 * 3_600_000;
+
+struct Member {
+    host: Host<(), Raft>,
+    partitions: Partitions<Tablet>,
+    table: Table,
+    listener: ClientListener,
+}
+
+fn secret(permission: Permission) -> Secret {
+    Secret::new([permission as u8; 32]).unwrap()
+}
+
+fn access() -> ClientAccess {
+    let permissions = [Permission::Read, Permission::Write, Permission::Administer];
+    permissions.into_iter().fold(ClientAccess::default(), |access, it| access.secret(it, secret(it)))
+}
+
+/// Starts 3 hosts, with ranges that are cut at "m".
+async fn start() -> Vec<Member> {
+    let network = LocalNetwork::new();
+    let config = TableConfig::default().lock_timeout(Duration::from_millis(500)).history_retention(LONG);
+    let start = async |id: u64| {
+        let host = Host::<()>::builder("table", id).storage(SharedMemoryLog::new());
+        let host = host.transport(network.transport(id)).engine::<Raft>().start().unwrap();
+        let partitions = Partitions::open(&host).hosts(1..=3).by_range(["m"]).start().unwrap();
+        let table = Table::with_config(partitions.clone(), config.clone()).unwrap();
+        let listener = table.listen("127.0.0.1:0", access()).await.unwrap();
+        Member { host, partitions, table, listener }
+    };
+    join_all((1..=3).map(start)).await
+}
+
+fn builder(members: &[Member], permission: Permission) -> RemoteBuilder<Tablet> {
+    let addresses = members.iter().map(|member| member.listener.local_addr().to_string());
+    let config = RemoteConfig::default().request_timeout(LONG);
+    RemotePartitions::builder("table", addresses).credentials(secret(permission)).config(config)
+}
+
+async fn connect(members: &[Member], permission: Permission) -> Table {
+    Table::remote(builder(members, permission).connect().await.unwrap()).unwrap()
+}
+
+/// Adds 1 to the keys "a" and "z", which are in different partitions. Returns the new value.
+async fn increment(table: &Table) -> Result<u64, Error> {
+    table
+        .transact(async |t| {
+            let next = t.get("a").await?.unwrap_or(0_u64) + 1;
+            t.put("a", next)?;
+            t.put("z", next)?;
+            Ok(next)
+        })
+        .await
+}
+
+async fn values(table: &Table) -> [Option<u64>; 2] {
+    let view = table.read(["a", "z"]).await.unwrap();
+    ["a", "z"].map(|key| view.get(key).unwrap())
+}
+
+/// Sends a step without a coordinator, with limits that keep nothing and allow any timestamp.
+async fn send(client: &RemotePartitions<Tablet>, step: Step) -> Result<Reply, quorate_partitions::Error> {
+    let limits = Limits {
+        clock_ahead_max_ms: u64::MAX,
+        history_ms: 0,
+        history_bytes_max: 0,
+        outcome_ms: 0,
+        outcome_bytes_max: 0,
+    };
+    loop {
+        match client
+            .propose_at_most_once(Command { limits, resolutions: Vec::new(), step: step.clone() })
+            .await
+        {
+            Err(error) if error.may_have_happened() => {}
+            outcome => return outcome,
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn remote_transactions_across_split_and_kill_commit_once() {
+    let mut members = start().await;
+    let tables = join_all([(); 2].map(|()| connect(&members, Permission::Write))).await;
+    let count = |table: Table| async move {
+        let mut results = Vec::new();
+        for _ in 0..20 {
+            results.push(increment(&table).await.unwrap());
+        }
+        results
+    };
+    let faults = async {
+        while values(&members[1].table).await[0] < Some(5) {}
+        while members[1].partitions.split("t").await.is_err() {}
+        let Member { host, listener, .. } = members.remove(0);
+        drop(listener);
+        host.shutdown().await;
+    };
+    let mut results = join(join_all(tables.iter().cloned().map(count)), faults).await.0.concat();
+    results.sort_unstable();
+    assert_eq!(results, (1..=40).collect::<Vec<_>>());
+    assert_eq!(values(&tables[0]).await, [Some(40); 2]);
+
+    let name = tables[0].name("a").to_string().parse().unwrap();
+    for (table, result) in tables.iter().zip([7_u64, 8]) {
+        assert_eq!(table.transact_as(&name, async |_| Ok::<_, Error>(result)).await, Ok(7));
+        assert_eq!(table.outcome(&name).await, Ok(Some(7_u64)));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn read_only_client_reads_past_lock_of_dead_client() {
+    let members = start().await;
+    let (writer, reader) =
+        (connect(&members, Permission::Write).await, connect(&members, Permission::Read).await);
+    increment(&writer).await.unwrap();
+    // A client locks "z" for a transaction whose primary is "a", and dies.
+    let dying = builder(&members, Permission::Write).connect().await.unwrap();
+    let access = Access { key: "z".into(), read: None, write: Some(Write(Some(Bytes::from_static(&[9])))) };
+    for number in 0.. {
+        let attempt = Attempt { name: writer.name("a"), number };
+        let step = Step::Prepare { attempt, after: writer.now(), accesses: vec![access.clone()] };
+        if let Reply::Prepared(_) = send(&dying, step).await.unwrap() {
+            break;
+        }
+    }
+    drop(dying);
+
+    assert_eq!(values(&reader).await, [Some(1); 2]);
+    assert_eq!(reader.read_at(reader.now(), ["z"]).await.unwrap().get("z"), Ok(Some(1_u64)));
+    let name = reader.name("a");
+    for error in [increment(&reader).await.unwrap_err(), reader.outcome::<u64>(&name).await.unwrap_err()] {
+        assert!(error.to_string().contains("may read, not write") && !error.may_have_happened(), "{error}");
+    }
+    assert_eq!(increment(&writer).await, Ok(2));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn limits_of_remote_command_are_replaced_by_host() {
+    let members = start().await;
+    let table = connect(&members, Permission::Write).await;
+    increment(&table).await.unwrap();
+    let before = table.now();
+    table.read_at(before, ["a"]).await.unwrap();
+    increment(&table).await.unwrap();
+    let writer = builder(&members, Permission::Write).connect().await.unwrap();
+    assert_eq!(send(&writer, Step::Collect("a".into())).await, Ok(Reply::Done));
+    values(&table).await;
+    for member in &members {
+        member.table.read(["a"]).await.unwrap();
+        assert_eq!(member.table.read_at(before, ["a"]).await.unwrap().get("a"), Ok(Some(1_u64)));
+    }
+
+    let reader = builder(&members, Permission::Read).connect().await.unwrap();
+    let moment = HybridTime::at(LogTime(before.wall().0.saturating_add_signed(YEAR_MS)));
+    assert!(matches!(send(&reader, Step::Close { key: "a".into(), moment }).await, Ok(Reply::ClockAhead(_))));
+    assert!(send(&reader, Step::Collect("a".into())).await.unwrap_err().to_string().contains("not write"));
+}
+
+/// The system's clock, with a wall clock that is wrong by this many milliseconds.
+struct WrongClock(SystemClock, i64);
+
+impl Clock for WrongClock {
+    fn now(&self) -> Time {
+        self.0.now()
+    }
+
+    fn wall(&self) -> LogTime {
+        LogTime(self.0.wall().0.saturating_add_signed(self.1))
+    }
+
+    fn timer(&self) -> Box<dyn Timer> {
+        self.0.timer()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn remote_table_with_wrong_clock_commits_at_time_of_hosts() {
+    let members = start().await;
+    for (expected, error_ms) in [(1, YEAR_MS), (2, -YEAR_MS)] {
+        let client = builder(&members, Permission::Write).clock(WrongClock(SystemClock::new(), error_ms));
+        let table = Table::remote(client.connect().await.unwrap()).unwrap();
+        let difference_ms = table.now().wall().0.abs_diff(members[0].table.now().wall().0);
+        assert!(u128::from(difference_ms) < LONG.as_millis(), "{difference_ms} ms");
+        assert_eq!(increment(&table).await, Ok(expected));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn remote_table_with_invalid_setup_fails_with_remedy() {
+    let mut members = start().await;
+    let config = RemoteConfig::default().request_timeout(100 * LONG);
+    let slow = builder(&members, Permission::Write).config(config).connect().await.unwrap();
+    assert!(Table::remote(slow).unwrap_err().to_string().contains("below its outcome_retention"));
+    let remote = connect(&members, Permission::Write).await;
+    assert!(remote.serve(&members[0].listener).unwrap_err().to_string().contains("use the table of a host"));
+
+    members[0].listener = members[0].partitions.listen("127.0.0.1:0", access()).await.unwrap();
+    let plain = builder(&members[..1], Permission::Write).connect().await.unwrap();
+    let error = Table::remote(plain).unwrap_err().to_string();
+    assert!(error.contains("call `Table::serve`"), "{error}");
+}
