@@ -1,0 +1,179 @@
+//! A host of the bank: stores partitions in files, replicates them over TCP, and serves remote clients.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use program::{address, duration, size};
+use quorate::client::{ClientAccess, Permission, Secret};
+use quorate::config::{ClientListenerConfig, NodeConfig};
+use quorate::engine::Engine;
+use quorate::host::SharedFileLog;
+use quorate::{Host, MultiPaxos, Raft, Tcp};
+use quorate_partitions::{Partitions, PartitionsConfig, PlannerConfig};
+use quorate_transactions::{Table, Tablet};
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::{CLUSTER, Failure};
+
+/// The options of a host. Use the same options at every start.
+#[derive(clap::Args)]
+#[group(skip)]
+pub(crate) struct Options {
+    /// The ID of this host
+    #[arg(long)]
+    id: u64,
+    /// The data directory
+    #[arg(long)]
+    data: PathBuf,
+    /// The address for other hosts
+    #[arg(long, value_parser = address::listen)]
+    listen: String,
+    /// An initial host, including this host; with --join, a host of the cluster. Repeat the option, or use commas
+    #[arg(long = "peer", value_name = "ID=ADDRESS", required = true, value_delimiter = ',', value_parser = peer)]
+    peers: Vec<(u64, String)>,
+    /// Join a running cluster, and wait for `quorate partitions add-host`
+    #[arg(long)]
+    join: bool,
+    /// A key at which the initial ranges are cut, such as account/00000050. Repeat the option for more ranges
+    #[arg(long = "cut", value_name = "KEY")]
+    cuts: Vec<String>,
+    /// The consensus engine, the same on all hosts
+    #[arg(long, value_enum, default_value = "raft")]
+    engine: EngineChoice,
+    /// The failure domain of this host
+    #[arg(long)]
+    zone: Option<String>,
+    /// The address for clients and for the program quorate
+    #[arg(long, value_parser = address::listen)]
+    client_listen: String,
+    /// The address at which clients reach --client-listen, if that differs
+    #[arg(long, value_parser = address::advertised)]
+    advertise: Option<String>,
+    #[command(flatten)]
+    planner: Planner,
+    #[command(flatten)]
+    secrets: Secrets,
+}
+
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum EngineChoice {
+    Raft,
+    MultiPaxos,
+}
+
+#[derive(clap::Args)]
+#[command(next_help_heading = "Planner (use the same options on all hosts)")]
+struct Planner {
+    /// Split a range that exceeds this size, such as 64Mi
+    #[arg(long, value_name = "SIZE", value_parser = size::bytes)]
+    split_bytes: Option<u64>,
+    /// Move replicas to balance the hosts, and to spread each range over the zones
+    #[arg(long)]
+    balance_replicas: bool,
+    /// Replace a host that is unreachable for this long, such as 10m
+    #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
+    replace_after: Option<Duration>,
+    /// Leave the leaders where they were elected
+    #[arg(long)]
+    no_balance_leaders: bool,
+}
+
+impl Planner {
+    fn config(&self) -> PlannerConfig {
+        let config = PlannerConfig::default()
+            .balance_leaders(!self.no_balance_leaders)
+            .balance_replicas(self.balance_replicas)
+            .replace_after(self.replace_after);
+        match self.split_bytes {
+            Some(bytes) => config.split_ranges(true).range_bytes_max(bytes),
+            None => config,
+        }
+    }
+}
+
+#[derive(clap::Args)]
+#[command(next_help_heading = "Secrets (without a secret for clients, every client may administer)")]
+struct Secrets {
+    /// The secret that all hosts share
+    #[arg(long = "peer-secret-file", value_name = "FILE")]
+    peer: Option<PathBuf>,
+    /// The secret of clients that may read
+    #[arg(long = "read-secret-file", value_name = "FILE")]
+    read: Option<PathBuf>,
+    /// The secret of clients that may read and write
+    #[arg(long = "write-secret-file", value_name = "FILE")]
+    write: Option<PathBuf>,
+    /// The secret of operators
+    #[arg(long = "admin-secret-file", value_name = "FILE")]
+    admin: Option<PathBuf>,
+}
+
+impl Secrets {
+    fn client_access(&self) -> Result<ClientAccess, Failure> {
+        let files = [
+            (Permission::Read, &self.read),
+            (Permission::Write, &self.write),
+            (Permission::Administer, &self.admin),
+        ];
+        let mut access = ClientAccess::default();
+        if files.iter().all(|(_, file)| file.is_none()) {
+            return Ok(access.anonymous(Permission::Administer));
+        }
+        for (permission, file) in files {
+            if let Some(file) = file {
+                access = access.secret(permission, Secret::from_file(file)?);
+            }
+        }
+        Ok(access)
+    }
+}
+
+fn peer(text: &str) -> Result<(u64, String), String> {
+    let parts = text.split_once('=').and_then(|(id, address)| Some((id.trim().parse().ok()?, address)));
+    let (id, address) = parts.ok_or("write ID=ADDRESS, such as 1=127.0.0.1:7001")?;
+    Ok((id, address::connect(address)?))
+}
+
+/// Runs the host until SIGTERM or Ctrl-C.
+pub(crate) async fn run(options: Options) -> Result<(), Failure> {
+    match options.engine {
+        EngineChoice::Raft => run_on::<Raft>(options).await,
+        EngineChoice::MultiPaxos => run_on::<MultiPaxos>(options).await,
+    }
+}
+
+async fn run_on<E: Engine>(options: Options) -> Result<(), Failure> {
+    let (mut terminate, access) = (signal(SignalKind::terminate())?, options.secrets.client_access()?);
+    let mut transport = Tcp::listen(options.listen).await?.with_peers(options.id, &options.peers);
+    if let Some(file) = &options.secrets.peer {
+        transport = transport.with_secret(Secret::from_file(file)?);
+    }
+    let host = Host::builder(CLUSTER, options.id)
+        .engine::<E>()
+        .storage(SharedFileLog::open(options.data)?)
+        .transport(transport)
+        .group_config(options.zone.into_iter().fold(NodeConfig::default(), NodeConfig::zone))
+        .start()?;
+
+    let config = PartitionsConfig::default().planner(options.planner.config());
+    let partitions = Partitions::<Tablet>::open(&host).config(config);
+    let partitions = if options.join {
+        partitions.join().start()?
+    } else {
+        partitions.hosts(options.peers.iter().map(|(id, _)| *id)).by_range(options.cuts).start()?
+    };
+    let table = Table::new(partitions.clone())?;
+
+    let listener = ClientListenerConfig::default().advertised_address(options.advertise);
+    let listener = listener.open_on_host(options.client_listen, &host, access).await?;
+    table.serve(&listener)?;
+    println!("ready");
+
+    let stop = async {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = tokio::signal::ctrl_c() => {}
+        }
+    };
+    Ok(host.run_until(stop).await?)
+}
