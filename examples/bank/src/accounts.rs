@@ -1,5 +1,6 @@
 //! The bank's transactions. They work the same on the table of a host and on a remote table.
 
+use quorate_partitions::KeyRange;
 use quorate_transactions::{Error, Table, Transaction, TransactionName};
 
 const PREFIX: &str = "account/";
@@ -55,16 +56,19 @@ pub(crate) async fn balance(table: &Table, account: u32) -> Result<u64, Error> {
     table.read([key(account)]).await?.get(key(account))?.ok_or_else(|| refused(account, "does not exist"))
 }
 
-/// Reads all accounts at a single timestamp, without locks, and passes each number and balance to `visit`. Returns the number of accounts
+/// Scans all accounts at a single timestamp, without locks, and passes each number and balance to `visit`. Returns the number of accounts
 /// and the sum of their balances.
 pub(crate) async fn audit(table: &Table, mut visit: impl FnMut(u32, u64)) -> Result<(u64, u128), Error> {
-    let timestamp = table.read([key(0)]).await?.moment().max(table.now());
+    let mut scan = table.scan(KeyRange::new(key(0), format!("{PREFIX}~"))).await?;
     let (mut accounts, mut total) = (0, 0);
-    for account in 0..u32::MAX {
-        let view = table.read_at(timestamp, [key(account)]).await?;
-        let Some(balance) = view.get::<u64>(key(account))? else { break };
-        visit(account, balance);
-        (accounts, total) = (accounts + 1, total + u128::from(balance));
+    while let Some(page) = scan.next_page().await? {
+        for entry in page {
+            let number = String::from_utf8_lossy(&entry.key().as_ref()[PREFIX.len()..]).parse();
+            let Ok(account) = number else { continue };
+            let balance: u64 = entry.value()?;
+            visit(account, balance);
+            (accounts, total) = (accounts + 1, total + u128::from(balance));
+        }
     }
     Ok((accounts, total))
 }

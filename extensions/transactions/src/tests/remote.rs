@@ -8,7 +8,7 @@ use consensus_api::{Clock, LogTime, Time, Timer};
 use futures::future::{join, join_all};
 use node::{Host, LocalNetwork, SharedMemoryLog, SystemClock};
 use quorate::Raft;
-use quorate_partitions::{Partitions, RemoteBuilder, RemoteConfig, RemotePartitions};
+use quorate_partitions::{KeyRange, Partitions, RemoteBuilder, RemoteConfig, RemotePartitions};
 
 use crate::name::Attempt;
 use crate::protocol::{Access, Command, Limits, Reply, Step, Write};
@@ -146,6 +146,11 @@ async fn read_only_client_reads_past_lock_of_dead_client() {
 
     assert_eq!(values(&reader).await, [Some(1); 2]);
     assert_eq!(reader.read_at(reader.now(), ["z"]).await.unwrap().get("z"), Ok(Some(1_u64)));
+    let (mut scan, mut count) = (reader.scan(KeyRange::all()).await.unwrap(), 0);
+    while let Some(page) = scan.next_page().await.unwrap() {
+        count += page.len();
+    }
+    assert_eq!(count, 2);
     let name = reader.name("a");
     for error in [increment(&reader).await.unwrap_err(), reader.outcome::<u64>(&name).await.unwrap_err()] {
         assert!(error.to_string().contains("may read, not write") && !error.may_have_happened(), "{error}");
@@ -217,4 +222,13 @@ async fn remote_table_with_invalid_setup_fails_with_remedy() {
     let plain = builder(&members[..1], Permission::Write).connect().await.unwrap();
     let error = Table::remote(plain).unwrap_err().to_string();
     assert!(error.contains("call `Table::serve`"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn remote_transactions_on_hot_key_all_commit() {
+    let members = start().await;
+    let tables = join_all([(); 3].map(|()| connect(&members, Permission::Write))).await;
+    let mut results = join_all(tables.iter().cycle().take(60).map(increment)).await;
+    results.sort_by_key(|result| result.clone().ok());
+    assert_eq!(results, (1..=60).map(Ok).collect::<Vec<_>>());
 }
