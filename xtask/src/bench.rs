@@ -7,7 +7,7 @@ use crate::project::{Project, Skipped, require};
 use crate::suites::TestBuild;
 
 /// The benchmarks of the workspace, with their options.
-const OURS: [(&str, &str); 13] = [
+const OURS: [(&str, &str); 14] = [
     ("cluster", "--seconds 0.05 --rounds 1 --entries 20000"),
     ("costs", "--seconds 0.05"),
     ("troubled", "--seconds 1 --rounds 1"),
@@ -17,6 +17,7 @@ const OURS: [(&str, &str); 13] = [
     ("idle_groups", "--groups 50 --seconds 1"),
     ("wal", "--seconds 0.05 --rounds 1 --batches 16 --reopened 4"),
     ("micro", ""),
+    ("partitions", ""),
     ("beside_etcd", "--short"),
     ("commit", "--short"),
     ("processes", "--machines 5 --rounds 1"),

@@ -55,7 +55,7 @@ impl<D: DiskPartition> Partitions<OnDisk<D>> {
 }
 
 /// The directory with a host's databases, and the user's function that opens a database.
-struct Directories<D> {
+pub(crate) struct Directories<D> {
     root: PathBuf,
     open: Arc<OpenFn<D>>,
     /// The groups that have a directory.
@@ -66,7 +66,7 @@ struct Directories<D> {
 
 impl<D: DiskPartition> Directories<D> {
     /// Creates and locks `root`, and removes the exports of an earlier process.
-    fn new(root: &Path, open: Arc<OpenFn<D>>) -> io::Result<Self> {
+    pub(crate) fn new(root: &Path, open: Arc<OpenFn<D>>) -> io::Result<Self> {
         let root = std::path::absolute(root)?;
         create_private(&root)?;
         // A replica makes its own directory durable, but not the name of `root`.

@@ -65,7 +65,7 @@ pub(super) struct DiskView<S> {
 }
 
 /// Returns the shard whose database is that of `state`.
-pub(super) fn open<S: Partition>(state: S, disk: Arc<dyn Disk<S>>) -> Result<Shard<S>, Failure> {
+pub(crate) fn open<S: Partition>(state: S, disk: Arc<dyn Disk<S>>) -> Result<Shard<S>, Failure> {
     let user = state.database().ok_or_else(|| Failure("the state is not on disk".to_owned()))?;
     let own = OwnState::load(&*user)?.unwrap_or_default();
     let published = Mutex::new(own.published(0));

@@ -25,6 +25,8 @@ use crate::shard::{Shard, Storage, read_only};
 const BLANK: u8 = 0;
 const RELEASED: u8 = 1;
 const WITH_RESPONSES: u8 = 2;
+/// The first byte of the checkpoint that a node writes for a state on disk, in place of a snapshot.
+const CHECKPOINT: u8 = b'q';
 /// Size in bytes of the chunks in which a part is buffered.
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -135,7 +137,9 @@ pub(super) fn restore<S: Partition>(
 }
 
 pub(super) fn proofread<S: Partition>(version: u32, from: &mut dyn Read) -> Result<(), Failure> {
-    if read_header(from)?.0.outgoing.is_some() {
+    let mut format = [0];
+    from.read_exact(&mut format)?;
+    if format != [CHECKPOINT] && read_header(&mut format.chain(&mut *from))?.0.outgoing.is_some() {
         read_part(from, |part| S::proofread(version, part))?;
     }
     S::proofread(version, from)

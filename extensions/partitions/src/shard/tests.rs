@@ -8,10 +8,13 @@ use bytes::Bytes;
 use consensus_api::{GroupId, Index, LogTime, Payload, Prng, Snapshot};
 
 use super::contents::Source;
-use super::request::{command_bytes, query_bytes, step_bytes};
+use super::import::ImportStep;
+use super::once::{Once, RequestId};
+use super::request::{command_bytes, once_bytes, query_bytes, step_bytes};
 use super::transfer::{Manifest, Step};
 use super::*;
 use crate::KeyRange;
+use crate::image::Image;
 use crate::tests::table::{Append, DUE, Lookup, Rows, Table};
 
 const AT: ApplyContext = ApplyContext { index: Index(1), offset: 0, time: LogTime(0) };
@@ -146,10 +149,66 @@ fn encoding_matches_released_bytes() {
     assert_eq!(command_bytes(&7_u8).unwrap(), [0, 7][..]);
 }
 
+/// Logs, snapshots and backups hold these bytes.
+#[test]
+fn encoding_of_responses_pages_and_imports_matches_golden_bytes() {
+    let mut shard = empty();
+    step(&mut shard, &Step::Open(upper()));
+    let once = once_command(&["m"]);
+    assert_eq!(once, b"\x03\x05\x06\x02\x08\x01\x01m\x01"[..]);
+    assert_eq!(shard.apply(AT, ShardCommand::decode(once).unwrap()), Reply::Once(Once::Applied(0)));
+    step(&mut shard, &Step::Import { id: 7, span: upper(), step: ImportStep::Watch });
+    step(&mut shard, &Step::Import { id: 7, span: upper(), step: ImportStep::Fence(AT.index) });
+    let chunk = ImportStep::Chunk { number: 0, version: 1, bytes: Bytes::new() };
+    step(&mut shard, &Step::Import { id: 7, span: upper(), step: chunk });
+    let metadata = b"\x02\x11\0\0\0\0\0\0\0\x01\x00\x01m\x00\0\0\0\0\x01\x01\x07\x01\0\0\x01\0";
+    let responses = b"\x0c\0\0\0\0\0\0\0\x01\x00\x01\x05\x00\x08\x02\x01\x06\x01\x01\x00";
+    assert_eq!(snapshot(&restored(&shard)), [&metadata[..], responses, b"\x01\x01m\x01\x01"].concat());
+    let (manifest, bytes) = (Manifest::of(upper(), 1, &[]), Bytes::from("b"));
+    let image = Image { span: upper(), version: 1, is_on_disk: true, chunks: 2, bytes: 3, checksum: 4 };
+    let steps: [(Step, &[u8]); 3] = [
+        (
+            Step::TakeResponses { manifest: manifest.clone(), offset: 2, bytes: bytes.clone() },
+            b"\x01\x06\x00\x01m\x00\x01\0\0\x02\x01b",
+        ),
+        (
+            Step::TakePage { start: "n".into(), next: Some("o".into()), manifest, offset: 2, bytes },
+            b"\x01\x07\x01n\x01\x01o\x00\x01m\x00\x01\0\0\x02\x01b",
+        ),
+        (
+            Step::Import { id: 7, span: upper(), step: ImportStep::Load(image) },
+            b"\x01\x08\x07\x00\x01m\x00\x03\x00\x01m\x00\x01\x01\x02\x03\x04",
+        ),
+    ];
+    steps.iter().for_each(|(step, bytes)| assert_eq!(step_bytes(step).unwrap(), *bytes));
+}
+
+fn once_command(keys: &[&str]) -> Bytes {
+    let append = Append(keys.iter().map(|key| (*key).into()).collect(), 1).into_bytes().unwrap();
+    once_bytes(RequestId { client: 5, sequence: 6, acknowledged: 2, issued_ms: 8 }, &append).unwrap()
+}
+
+#[test]
+fn contents_of_survivor_has_only_requested_keys() {
+    let mut shard = sealed();
+    append(&mut shard, &["b", "c"], 2);
+    let keys_of = |range: KeyRange| {
+        let chunks = shard.contents(Source::Survivor, &Span::Range(range), 4).ok()?.snapshot?.run().unwrap();
+        Some(Rows::decode(chunks.concat().into()).unwrap().into_keys().collect::<Vec<_>>())
+    };
+    assert_eq!(keys_of(KeyRange::new("b", "c")), Some(vec!["b".into()]));
+    assert_eq!(keys_of(KeyRange::new("m", "x")), Some(vec!["m".into()]));
+    assert_eq!(keys_of(KeyRange::new("c", "x")), None);
+}
+
 #[test]
 fn decode_damaged_bytes_never_panics() {
     let (_, half) = half_of(&sealed()).unwrap();
+    let mut with_responses = sealed();
+    with_responses.apply(AT, ShardCommand::decode(once_command(&["a"])).unwrap());
     let samples = [
+        snapshot(&with_responses),
+        once_command(&["a"]).to_vec(),
         snapshot(&sealed()),
         step_bytes(&chunks(&half, 9)[0]).unwrap().to_vec(),
         command_bytes(&Append(vec!["a".into()], 300)).unwrap().to_vec(),

@@ -7,6 +7,7 @@ use std::path::Path;
 use quorate::{MultiPaxos, Raft};
 
 use super::properties::{self, Property};
+use super::storages::{self, Disk, Memory};
 use super::world::Violations;
 use super::{balancing, reports, scripted};
 use crate::{mutation, planner};
@@ -20,6 +21,14 @@ const BUGS: &[Bug] = &[
     ("shard/writes-any-key", properties::ONCE, scripted::old_map::<Raft>),
     ("shard/sealed-keys-served", properties::ONE_GROUP, scripted::split_under_load::<Raft>),
     ("shard/snapshot-without-the-half", properties::CONVERGES, scripted::power_loss_with_sealed_half::<Raft>),
+    ("shard/retry-applied", properties::ONCE, storages::retries::<Memory>),
+    ("shard/snapshot-without-responses", properties::ONCE, storages::retries::<Memory>),
+    ("shard/responses-not-inherited", properties::ONCE, storages::retries::<Memory>),
+    ("shard/buckets-not-stored", properties::ONCE, storages::retries::<Disk>),
+    ("shard/expired-retry-applied", properties::ONCE, storages::expired_retry::<Memory>),
+    ("shard/page-out-of-order", properties::ONCE, storages::split_with_lost_chunks::<Disk>),
+    ("shard/fenced-after-a-write", properties::ONCE, storages::write_before_fence::<Disk>),
+    ("export/sealed-half-skipped", properties::LINEARIZABLE, storages::export_of_sealed_half::<Memory>),
     ("map/old-range-kept", properties::ONE_PARTITION, scripted::split_under_load::<Raft>),
     ("rpc/duplicates-executed", properties::ONCE, scripted::duplicates::<Raft>),
     ("server/earlier-incarnation-forgotten", properties::ONCE, scripted::duplicates::<Raft>),
@@ -41,18 +50,8 @@ const BUGS: &[Bug] = &[
 /// The bugs that only the tests in `map::tests` catch.
 const BUGS_OF_THE_MAP: &[&str] = &["map/open-group-given-up"];
 
-/// The bugs that only the tests in `shard` and `storages` catch.
-const BUGS_OF_THE_SHARD: &[&str] = &[
-    "export/sealed-half-skipped",
-    "shard/buckets-not-stored",
-    "shard/expired-retry-applied",
-    "shard/fenced-after-a-write",
-    "shard/page-out-of-order",
-    "shard/read-during-release",
-    "shard/responses-not-inherited",
-    "shard/retry-applied",
-    "shard/snapshot-without-responses",
-];
+/// The bugs that only the tests in `storages::database` catch.
+const BUGS_OF_THE_DATABASE: &[&str] = &["shard/read-during-release"];
 
 #[test]
 #[ignore = "takes long"]
@@ -78,7 +77,7 @@ fn bug_list_covers_all_properties_and_mutations() {
         .iter()
         .map(|bug| &bug.0)
         .chain(BUGS_OF_THE_MAP)
-        .chain(BUGS_OF_THE_SHARD)
+        .chain(BUGS_OF_THE_DATABASE)
         .chain(planner::tests::properties::BUGS.iter().map(|bug| &bug.0));
     assert_eq!(in_code, listed.map(|bug| (*bug).to_owned()).collect());
 }

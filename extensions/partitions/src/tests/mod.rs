@@ -17,6 +17,7 @@ mod remote;
 mod remote_simulation;
 mod reports;
 mod scripted;
+mod storages;
 pub(crate) mod table;
 mod votes;
 mod world;

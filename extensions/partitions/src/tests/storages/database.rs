@@ -1,0 +1,73 @@
+//! Tests of a shard on disk without a node: reads beside a split, and the stored records.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use consensus_api::database::Database;
+use consensus_api::{ApplyContext, Index, LogTime, Payload, StateMachine};
+
+use super::disk_table::{DiskCommand, DiskTable};
+use super::{Disk, FIRST, SECOND_GROUP, all};
+use crate::directories::Directories;
+use crate::mutation;
+use crate::shard::factory::Disk as _;
+use crate::shard::once::RequestId;
+use crate::shard::request::{Reply, ShardCommand, ShardQuery, once_bytes, query_bytes, step_bytes};
+use crate::shard::transfer::Step;
+use crate::shard::{Shard, database};
+use crate::tests::table::{Append, Lookup};
+
+const AT: ApplyContext = ApplyContext { index: Index(1), offset: 0, time: LogTime(9) };
+
+/// Opens a shard for all keys, with a value at `m` from an exactly-once command.
+fn opened(root: &Path) -> Arc<dyn Database<Shard<Disk>>> {
+    let disk = Arc::new(Directories::new(root, Arc::new(DiskTable::open)).unwrap());
+    let database = database::open(disk.open(FIRST, false).unwrap(), disk).unwrap().database().unwrap();
+    let id = RequestId { client: 5, sequence: 6, acknowledged: 2, issued_ms: 8 };
+    let append = DiskCommand::Append(Append(vec!["m".into()], 1)).into_bytes().unwrap();
+    commit(&*database, [step_bytes(&Step::Open(all())).unwrap(), once_bytes(id, &append).unwrap()]);
+    database
+}
+
+fn commit<const N: usize>(database: &dyn Database<Shard<Disk>>, commands: [bytes::Bytes; N]) {
+    let mut commands = commands.into_iter().map(|bytes| ShardCommand::decode(bytes).unwrap());
+    let committed = database.commit(1, &mut |execute| {
+        commands.try_for_each(|command| execute(AT, command).map(drop)).map(|()| Vec::new())
+    });
+    committed.unwrap();
+}
+
+#[test]
+fn query_overlapping_release_is_rejected() {
+    let root = tempfile::tempdir().unwrap();
+    let database = opened(root.path());
+    let view = database.view();
+    let query = || {
+        view.query(ShardQuery::decode(query_bytes(&Lookup::Last("m".into()), None, false).unwrap()).unwrap())
+    };
+    assert_eq!(query(), Reply::Done([("m".into(), vec![1])].into()));
+    let steps = [Step::Seal { at: "i".into(), to: SECOND_GROUP }, Step::Release(SECOND_GROUP)];
+    commit(&*database, steps.map(|step| step_bytes(&step).unwrap()));
+    assert_eq!(query(), Reply::Elsewhere);
+    mutation::ON.set(Some("shard/read-during-release"));
+    assert_eq!(query(), Reply::Done([].into()), "without the check, the key seems to be missing");
+    mutation::ON.set(None);
+}
+
+/// Databases hold these bytes.
+#[test]
+fn records_match_golden_bytes() {
+    let root = tempfile::tempdir().unwrap();
+    let database = opened(root.path());
+    let record = |key| database.record(key).unwrap().unwrap();
+    assert_eq!(record(u32::MAX), [1, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 9, 0]);
+    assert_eq!(record(u32::MAX - 1), [1, 5, 0, 8, 2, 1, 6, 1, 1, 0]);
+}
+
+#[test]
+fn directory_in_use_is_rejected() {
+    let root = tempfile::tempdir().unwrap();
+    let _first = opened(root.path());
+    let second = Directories::new(root.path(), Arc::new(DiskTable::open));
+    assert!(second.is_err_and(|error| error.to_string().contains("another host uses it")));
+}

@@ -1,0 +1,329 @@
+//! Simulations of exactly-once commands, splits, exports and imports, with the table in memory and in redb. Each script returns the violated
+//! properties, so that `bugs` can run it too.
+
+mod cluster;
+mod database;
+pub(crate) mod disk_table;
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use consensus_api::{GroupId, NodeId};
+use testkit::hosts::{NetworkFaults, ReplicaFault};
+
+use self::cluster::{Backup, Client, Cluster, Request, Storage, TIMEOUT};
+pub(super) use self::cluster::{Disk, Memory};
+use super::nemesis::Nemesis;
+use super::table::{Append, Rows};
+use super::world::{SECOND, Violations};
+use super::{assert_no_violation, seeds};
+use crate::import::{self, ImportStage};
+use crate::map::placement::Stage;
+use crate::shard::import::ImportStep;
+use crate::shard::once::Once;
+use crate::shard::size;
+use crate::shard::transfer::{Progress, Step};
+use crate::{Error, Key, KeyRange, Map, Span};
+
+const FIRST: GroupId = Map::FIRST_GROUP;
+const SECOND_GROUP: GroupId = GroupId(FIRST.0 + 1);
+const IMPORT: u64 = 7;
+
+/// Defines tests that run a script in memory and on disk.
+macro_rules! on_both_storages {
+    ($($test:ident => $script:ident,)*) => {$(
+        #[test]
+        fn $test() {
+            assert_no_violation("in memory", $script::<Memory>());
+            assert_no_violation("on disk", $script::<Disk>());
+        }
+    )*};
+}
+
+on_both_storages! {
+    retry_after_restart_split_and_move_gets_first_response => retries,
+    retry_after_expiry_is_not_applied => expired_retry,
+    export_during_split_misses_no_key => export_of_sealed_half,
+    import_with_power_loss_restores_all_keys => import_with_power_loss,
+    import_after_write_is_refused => write_before_fence,
+    import_damaged_image_is_refused_and_can_be_aborted => damaged_image,
+    split_with_lost_chunks_moves_all_keys => split_with_lost_chunks,
+    size_without_hooks_follows_writes_and_splits => sizes,
+}
+
+fn all() -> Span {
+    Span::Range(KeyRange::all())
+}
+
+/// Retries each request on `host`, and returns the outcomes.
+fn retry_all<S: Storage>(cluster: &mut Cluster<S>, host: u64, requests: &[Request]) -> Vec<Once<usize>> {
+    let requests = requests.to_vec();
+    cluster.on(host, async move |client| {
+        let mut outcomes = Vec::new();
+        for request in &requests {
+            outcomes.extend(client.attempt(request).await);
+        }
+        Ok(outcomes)
+    })
+}
+
+/// Retries requests after a restart from snapshots, after a split that separates the keys of a request, and on a replica that has
+/// received its state by a snapshot.
+pub(super) fn retries<S: Storage>() -> Violations {
+    let (mut cluster, requests) = Cluster::<S>::filled(1, 4);
+    for host in 1..=3 {
+        cluster.on(host, async |client| {
+            let replica = client.partitions.context().replica(FIRST).unwrap();
+            replica.read(|_| ()).await?;
+            Ok(replica.take_snapshot().await?)
+        });
+    }
+    cluster.restart_all();
+    let mut outcomes = retry_all(&mut cluster, 2, &requests);
+    cluster.on(4, async |client| client.partitions.split("i").await);
+    outcomes.extend(retry_all(&mut cluster, 4, &requests));
+    let apart = cluster.on(4, async |client| Ok(client.write(&["a", "m"]).await.err()));
+    cluster.on(4, async |client| client.partitions.move_replica(FIRST, 1, 4).await);
+    outcomes.extend(retry_all(&mut cluster, 4, &requests));
+    let violations = cluster.finish();
+    let is_as_expected =
+        apart == Some(Error::Apart) && outcomes == vec![Once::Applied(0); 3 * requests.len()];
+    assert!(is_as_expected || !violations.is_empty(), "{apart:?} {outcomes:?}");
+    violations
+}
+
+pub(super) fn expired_retry<S: Storage>() -> Violations {
+    let (mut cluster, requests) = Cluster::<S>::filled(2, 1);
+    cluster.sim.run_for(301 * SECOND);
+    let (outcomes, violations) = (retry_all(&mut cluster, 1, &requests[..1]), cluster.finish());
+    assert!(matches!(outcomes[..], [Once::Untimely { .. }]) || !violations.is_empty(), "{outcomes:?}");
+    violations
+}
+
+/// Starts a split at `i`, and waits until host 1 has applied the seal.
+fn until_sealed<S: Storage>(cluster: &mut Cluster<S>) {
+    cluster.sim.spawn(1, async |client, _| client.partitions.split("i").await);
+    cluster.sim.run_until(TIMEOUT, |sim| {
+        sim.app(1).unwrap().partitions.map().stage(SECOND_GROUP) == Some(Stage::Opening)
+    });
+    cluster.on(1, async |client| {
+        let replica = client.partitions.context().replica(FIRST).unwrap();
+        while replica.read(|shard| shard.sealed_to().is_none()).await? {}
+        Ok(())
+    });
+}
+
+/// Exports from a host without replicas while the new group of a split cannot open.
+pub(super) fn export_of_sealed_half<S: Storage>() -> Violations {
+    let (mut cluster, _) = Cluster::<S>::filled(3, 4);
+    until_sealed(&mut cluster);
+    for host in cluster.sim.nodes() {
+        let until = cluster.sim.now() + SECOND / 2;
+        cluster.fault_state.replica_faults.set(host, SECOND_GROUP, ReplicaFault::Stalled, until);
+    }
+    let backup = cluster.on(4, async |client| client.back_up().await);
+    let violations = cluster.finish();
+    assert!(backup.len() == 2 || !violations.is_empty(), "{backup:?}");
+    violations
+}
+
+/// Returns the backup and the rows of a cluster with 2 ranges.
+fn backup_of_two_ranges<S: Storage>() -> (Backup, Rows) {
+    let (mut source, _) = Cluster::<S>::filled(4, 1);
+    source.on(1, async |client| {
+        client.partitions.split("i").await?;
+        Ok((client.back_up().await?, client.scan().await?))
+    })
+}
+
+/// Imports the first `chunks_max` chunks of each image, and loads the complete images.
+async fn send_images<S: Storage>(client: &Client<S>, backup: Backup, chunks_max: usize) -> Result<(), Error> {
+    for (image, chunks) in backup {
+        import::begin(client.router(), IMPORT, &image.span).await?;
+        for (number, chunk) in (0..).zip(chunks).take(chunks_max) {
+            import::write(client.router(), IMPORT, &image, number, chunk).await?;
+        }
+        if chunks_max as u64 >= image.chunks {
+            import::load(client.router(), IMPORT, &image).await?;
+        }
+    }
+    Ok(())
+}
+
+fn import_with_power_loss<S: Storage>() -> Violations {
+    let ((backup, rows), mut target) = (backup_of_two_ranges::<S>(), Cluster::<S>::new(5, 4, false));
+    let first_attempt = backup.clone();
+    target.on(4, async |client| {
+        client.partitions.ready().await?;
+        client.partitions.split("i").await?;
+        send_images(&client, first_attempt, 1).await
+    });
+    target.restart_all();
+    let imported = target.on(4, async |client| {
+        let spans: Vec<Span> = backup.iter().map(|(image, _)| image.span.clone()).collect();
+        let stage = import::begin(client.router(), IMPORT, &spans[1]).await;
+        assert_eq!(stage, Ok(ImportStage::Receiving { chunks: 1 }));
+        assert_refused(import::begin(client.router(), IMPORT + 1, &spans[1]).await, "another import");
+        assert_refused(import::open(client.router(), IMPORT, &spans[1]).await, "has not loaded");
+        send_images(&client, backup, usize::MAX).await?;
+        assert!(matches!(client.scan().await, Err(Error::Unavailable { .. })), "the partitions are fenced");
+        for span in &spans {
+            import::open(client.router(), IMPORT, span).await?;
+            assert_eq!(import::begin(client.router(), IMPORT, span).await, Ok(ImportStage::Opened));
+            assert_refused(import::abort(client.router(), IMPORT, span).await, "already serves");
+        }
+        client.scan().await
+    });
+    assert_eq!(imported, rows);
+    // The history lacks the imported writes, so the other properties cannot be checked.
+    target.history().broken.clone()
+}
+
+#[track_caller]
+fn assert_refused<T: std::fmt::Debug>(outcome: Result<T, Error>, words: &str) {
+    assert!(matches!(&outcome, Err(Error::Refused { reason }) if reason.contains(words)), "{outcome:?}");
+}
+
+/// A command is applied after the importer has found the partition empty. An abort must not delete its value.
+pub(super) fn write_before_fence<S: Storage>() -> Violations {
+    let mut cluster = Cluster::<S>::new(6, 1, false);
+    let fenced = cluster.on(1, async |client| {
+        let (router, step) = (client.router(), |step| Step::Import { id: IMPORT, span: all(), step });
+        client.partitions.ready().await?;
+        let Progress::Watching(index) = router.send_step(FIRST, &step(ImportStep::Watch)).await? else {
+            panic!()
+        };
+        client.write(&["a"]).await?;
+        let fenced = router.send_step(FIRST, &step(ImportStep::Fence(index))).await;
+        import::abort(router, IMPORT, &all()).await?;
+        Ok((fenced, import::begin(router, IMPORT, &all()).await, import::abort(router, IMPORT, &all()).await))
+    });
+    let violations = cluster.finish();
+    if violations.is_empty() {
+        assert_refused(fenced.0, "has applied a command");
+        assert_refused(fenced.1, "is not empty");
+    }
+    violations
+}
+
+fn damaged_image<S: Storage>() -> Violations {
+    let ((backup, _), mut target) = (backup_of_two_ranges::<S>(), Cluster::<S>::new(7, 1, false));
+    target.on(1, async move |client| {
+        let (router, (image, chunks)) = (client.router(), &backup[0]);
+        client.partitions.ready().await?;
+        assert_refused(import::begin(router, IMPORT, &image.span).await, "the same partitions");
+        client.partitions.split("i").await?;
+        import::begin(router, IMPORT, &image.span).await?;
+        assert_refused(import::write(router, IMPORT, image, 1, chunks[1].clone()).await, "needs chunk 0");
+        import::write(router, IMPORT, image, 0, chunks[0].clone()).await?;
+        assert_refused(import::load(router, IMPORT, image).await, "chunks");
+        import::abort(router, IMPORT, &image.span).await?;
+        // The image of another service has a valid checksum.
+        let foreign = vec![Bytes::from_static(&[0xff; 3])];
+        let described = crate::image::Spool::in_memory(foreign.clone()).image(image.span.clone(), 0);
+        let described = crate::image::Image { is_on_disk: image.is_on_disk, ..described };
+        assert_refused(send_images(&client, vec![(described, foreign)], 1).await, "cannot import");
+        import::abort(router, IMPORT, &image.span).await?;
+        assert_eq!(client.scan().await?, Rows::new());
+        client.write(&["a"]).await
+    });
+    target.finish()
+}
+
+/// The old group's leader reaches the new group only by RPCs, which the network loses and reorders. A key's row exceeds a command.
+pub(super) fn split_with_lost_chunks<S: Storage>() -> Violations {
+    let (mut cluster, _) = Cluster::<S>::filled(8, 3);
+    cluster.on(1, async |client| {
+        let append = Append(vec![Key::from("q"); 150], u64::from(u8::MAX));
+        client.partitions.propose(S::command(append)).await?;
+        Ok(client.partitions.context().replica(FIRST).unwrap().transfer_leadership(Some(NodeId(1))).await?)
+    });
+    until_sealed(&mut cluster);
+    cluster.sim.app(1).unwrap().partitions.context().replicas_mut().remove(&SECOND_GROUP);
+    let faults = NetworkFaults { late_one_in: 3, lateness_max: SECOND / 20, ..NetworkFaults::RELIABLE };
+    cluster.sim.set_network_faults(faults);
+    cluster.sim.run_until(TIMEOUT, |sim| sim.app(1).unwrap().partitions.map().is_settled());
+    let violations = cluster.finish();
+    let long_row = cluster.on(2, async |client| client.scan().await).remove(&Key::from("q"));
+    assert!(long_row.is_some_and(|row| row.len() == 150) || !violations.is_empty());
+    violations
+}
+
+fn sizes<S: Storage>() -> Violations {
+    let (mut cluster, _) = Cluster::<S>::filled(9, 1);
+    cluster.on(1, async |client| {
+        let (replica, clock) =
+            (client.partitions.context().replica(FIRST).unwrap(), client.partitions.clock());
+        let before = size::size_bytes(&replica, clock.now()).await?;
+        client.write(&["e", "f", "g", "h"]).await?;
+        let grown = size::size_bytes(&replica, clock.now()).await?;
+        let middle = size::split_key(&replica).await?;
+        assert_eq!(middle.is_some(), client.partitions.context().is_on_disk, "{middle:?}");
+        client.partitions.split(middle.unwrap_or_else(|| "i".into())).await?;
+        let halved = size::size_bytes(&replica, clock.now()).await?;
+        assert!(before < grown && (grown / 3..grown * 2 / 3).contains(&halved), "{before} {grown} {halved}");
+        Ok(())
+    });
+    cluster.finish()
+}
+
+/// Cuts the power of all hosts, or kills 1 host, at a random point after the seal. Returns true if the split was in progress then.
+fn interrupt_split_on_disk(seed: u64) -> bool {
+    let (mut cluster, requests) = Cluster::<Disk>::filled(seed, 3);
+    until_sealed(&mut cluster);
+    cluster.sim.run_for(SECOND / 100 * (seed * 7 % 20) as u32);
+    let was_in_progress = !cluster.sim.app(1).unwrap().partitions.map().is_settled();
+    if seed.is_multiple_of(2) {
+        cluster.restart_all();
+    } else {
+        cluster.sim.kill(1 + seed % 3);
+        cluster.sim.run_for(4 * SECOND);
+    }
+    assert_no_violation(format_args!("seed {seed}"), cluster.finish());
+    assert_eq!(retry_all(&mut cluster, 1, &requests), vec![Once::Applied(0); requests.len()], "seed {seed}");
+    was_in_progress
+}
+
+#[test]
+fn split_on_disk_interrupted_by_kills_loses_nothing() {
+    assert!(seeds(0..2).filter(|seed| interrupt_split_on_disk(*seed)).count() > 0);
+}
+
+#[test]
+fn replica_on_disk_without_log_keeps_old_database_as_orphan() {
+    let (mut cluster, _) = Cluster::<Disk>::filled(10, 3);
+    cluster.on(3, async |client| Ok(client.host().remove(FIRST).await?));
+    cluster.sim.kill(3);
+    assert_no_violation("on disk", cluster.finish());
+    assert!(cluster.directory_of(NodeId(3)).join("orphan-1000000-1").is_dir());
+}
+
+fn check_random_faults<S: Storage>(seeds: Range<u64>, seconds: u32) {
+    let (mut acknowledged, mut splits) = (0, 0);
+    for seed in seeds {
+        let mut cluster = Cluster::<S>::new(seed, 4, true);
+        Nemesis::new(&mut cluster.sim, cluster.fault_state.clone()).run(SECOND, seconds * SECOND, |_| ());
+        assert_no_violation(format_args!("seed {seed}"), cluster.finish());
+        acknowledged += cluster.history().acknowledged();
+        splits += cluster.sim.app(1).unwrap().partitions.map().partitions().len() - 1;
+    }
+    println!("{acknowledged} writes were acknowledged, {splits} ranges split");
+    assert!(acknowledged > 10 && splits > 0, "too few writes or splits have occurred");
+}
+
+#[test]
+fn random_faults_with_retries_and_backups_keep_properties() {
+    check_random_faults::<Memory>(seeds(0..2), 15);
+}
+
+#[test]
+#[ignore = "takes long"]
+fn random_faults_on_disk_keep_properties() {
+    check_random_faults::<Disk>(seeds(0..4), 20);
+}
+
+#[test]
+#[ignore = "takes long"]
+fn split_on_disk_interrupted_at_many_points_loses_nothing() {
+    assert!(seeds(2..14).filter(|seed| interrupt_split_on_disk(*seed)).count() > 3);
+}
