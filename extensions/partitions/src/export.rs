@@ -72,8 +72,8 @@ fn group_after(map: &Map, after: Option<&Span>) -> Result<Option<GroupId>, Error
         Some(Span::Range(KeyRange { end: None, .. })) => return Ok(None),
         Some(Span::Range(KeyRange { end: Some(end), .. })) => end,
     };
-    if mutated("export/sealed-half-skipped") && !map.is_cut_at(start) {
-        return Ok(None);
+    if mutated("export/sealed-half-skipped") {
+        return Ok(map.group_of(start.as_ref()).filter(|_| map.is_cut_at(start)));
     }
     let group = map.partition_of(start.as_ref()).and_then(|partition| match &partition.split {
         Some(split) if split.at == *start => Some(split.group),

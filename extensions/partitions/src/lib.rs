@@ -88,6 +88,7 @@ pub use statistics::PlannerReport;
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 #[doc = include_str!("../../../docs/partitions-balancing.md")]
+#[doc = include_str!("../../../docs/partitions-on-disk.md")]
 #[doc = include_str!("../../../docs/partitions.md")]
 mod pages {}
 

@@ -103,7 +103,7 @@ impl<S: Partition> Transfer<'_, S> {
             }
             None => self.send_pages(version).await?,
         };
-        if has_opened || mutated("reconciler/released-too-early") {
+        if has_opened {
             return Ok(());
         }
         Err(Error::unavailable(format!("group {} has not opened", self.new_group)))
@@ -119,7 +119,7 @@ impl<S: Partition> Transfer<'_, S> {
             return Ok(true);
         };
         if mutated("reconciler/released-too-early") {
-            return Ok(false);
+            return Ok(true);
         }
         let deliveries =
             with_offsets(chunks).filter(|(_, _, end)| *end > reached).map(|(offset, bytes, end)| {

@@ -75,7 +75,9 @@ pub(crate) fn open<S: Partition>(state: S, disk: Arc<dyn Disk<S>>) -> Result<Sha
 
 impl<S: Partition> DiskView<S> {
     pub(super) fn is_current(&self) -> bool {
-        self.database.changes.load(Ordering::SeqCst) == self.changes || mutated("shard/read-during-release")
+        let mut is_current = self.database.changes.load(Ordering::SeqCst) == self.changes;
+        is_current |= mutated("shard/read-during-release");
+        is_current
     }
 
     pub(super) fn disk(&self) -> &dyn Disk<S> {
@@ -174,12 +176,13 @@ impl<S: Partition> Database<Shard<S>> for Handle<S> {
                 Applying { at, metadata, responses, usage, user }.apply(command)
             })?;
             changes.fetch_add(withdraws_keys.into(), Ordering::SeqCst);
-            let buckets: Vec<u32> = own.responses.take_changed_buckets().collect();
+            let mut buckets: Vec<u32> = own.responses.take_changed_buckets().collect();
+            if mutated("shard/buckets-not-stored") {
+                buckets.clear();
+            }
             let now = (own.version, &own.metadata, own.responses.times());
             if !buckets.is_empty() || now != (before.0, &before.1, before.2) {
-                records.extend(
-                    own.records(buckets.into_iter().filter(|_| !mutated("shard/buckets-not-stored"))),
-                );
+                records.extend(own.records(buckets.into_iter()));
             }
             Ok(records)
         })?;

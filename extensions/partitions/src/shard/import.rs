@@ -138,6 +138,8 @@ impl<S: Partition> Applying<'_, S> {
             Some(Import::Watching(index)) => Some(index),
             _ => None,
         };
+        let mut is_unchanged = watched.is_some_and(|index| *step == ImportStep::Fence(index));
+        is_unchanged |= mutated("shard/fenced-after-a-write");
         match step {
             ImportStep::Abort => Progress::Done,
             _ if self.metadata.span.as_ref() != Some(span) => {
@@ -154,7 +156,7 @@ impl<S: Partition> Applying<'_, S> {
                 self.metadata.import = Some(Import::Watching(index));
                 Progress::Watching(index)
             }
-            ImportStep::Fence(index) if watched == Some(*index) || mutated("shard/fenced-after-a-write") => {
+            ImportStep::Fence(_) if is_unchanged => {
                 self.metadata.import =
                     Some(Import::Receiving { id, tally: Tally::default(), chunks: Vec::new() });
                 Progress::Import(ImportStage::Receiving { chunks: 0 })

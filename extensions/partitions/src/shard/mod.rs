@@ -89,12 +89,6 @@ impl<S: Partition> Shard<S> {
         &self.state
     }
 
-    /// Returns the number of the user's commands that this replica has applied since its start.
-    #[allow(dead_code, reason = "the report is not written yet")]
-    pub(crate) fn commands(&self) -> u64 {
-        self.usage.totals().commands
-    }
-
     pub(crate) fn query(&self, shard_query: ShardQuery<S::Query>) -> Reply<S::Answer> {
         let mut is_served = self.metadata.served().is_some_and(|span| shard_query.is_within::<S>(span));
         is_served |= mutated("shard/reads-any-key");

@@ -94,7 +94,10 @@ impl Responses {
         self.advance(time);
         self.raise_floor(self.times.now_ms.saturating_sub(RETENTION_MS));
         let (Times { now_ms, floor_ms }, client) = (self.times, self.clients.get(&id.client));
-        if let Some(client) = client.filter(|_| !mutated("shard/retry-applied")) {
+        if mutated("shard/retry-applied") {
+            return Admission::New;
+        }
+        if let Some(client) = client {
             match client.records.get(&id.sequence) {
                 Some(response) => return Admission::Applied(response.clone()),
                 None if id.sequence < client.acknowledged => return Admission::Applied(None),

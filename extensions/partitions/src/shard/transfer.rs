@@ -233,7 +233,9 @@ impl<S: Partition> Applying<'_, S> {
         bytes: Bytes,
     ) -> Result<Progress, Failure> {
         let wanted = self.metadata.next_key.clone().unwrap_or_else(|| manifest.span.bounds().start);
-        if start != wanted && !mutated("shard/page-out-of-order") {
+        let mut is_next = start == wanted;
+        is_next |= mutated("shard/page-out-of-order");
+        if !is_next {
             return Ok(Progress::WantsPage(wanted, 0));
         }
         match Incoming::receive(&mut self.metadata.incoming, manifest, offset, bytes) {

@@ -13,7 +13,7 @@ const GROWTH_DIVISOR: u64 = 8;
 /// The counters of a replica since its start.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Totals {
-    pub(super) commands: u64,
+    commands: u64,
     command_bytes: u64,
     /// Number of steps and restored snapshots, each of which may replace much of the state.
     replacements: u64,

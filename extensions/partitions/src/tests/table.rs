@@ -1,5 +1,6 @@
 //! [`Table`]: a test state machine that keeps every value ever written, so that lost and duplicate writes are detected.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use consensus_api::{ApplyContext, LogTime, Queryable, StateMachine, snapshot_with_serde};
@@ -14,6 +15,11 @@ pub(crate) const DUE: u64 = 0xd0e0_d0e0_d0e0_d0e0;
 pub(crate) const VALUE_BYTES: u64 = 1 << 20;
 /// The key whose values count as stuck locks.
 pub(crate) const STUCK: &str = "stuck";
+
+thread_local! {
+    /// Whether the tables of this thread report their sizes. Otherwise the host measures them.
+    pub(crate) static REPORTS_SIZE: Cell<bool> = const { Cell::new(true) };
+}
 
 pub(crate) type Rows = BTreeMap<Key, Vec<u64>>;
 
@@ -89,7 +95,7 @@ impl Partition for Table {
     }
 
     fn size_bytes(&self) -> Option<u64> {
-        Some(self.0.values().map(|values| values.len() as u64 * VALUE_BYTES).sum())
+        REPORTS_SIZE.get().then(|| self.0.values().map(|values| values.len() as u64 * VALUE_BYTES).sum())
     }
 
     fn split_key(&self) -> Option<Key> {

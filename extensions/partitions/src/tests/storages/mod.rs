@@ -14,7 +14,7 @@ use testkit::hosts::{NetworkFaults, ReplicaFault};
 use self::cluster::{Backup, Client, Cluster, Request, Storage, TIMEOUT};
 pub(super) use self::cluster::{Disk, Memory};
 use super::nemesis::Nemesis;
-use super::table::{Append, Rows};
+use super::table::{Append, REPORTS_SIZE, Rows};
 use super::world::{SECOND, Violations};
 use super::{assert_no_violation, seeds};
 use crate::import::{self, ImportStage};
@@ -250,6 +250,7 @@ pub(super) fn split_with_lost_chunks<S: Storage>() -> Violations {
 }
 
 fn sizes<S: Storage>() -> Violations {
+    REPORTS_SIZE.set(false);
     let (mut cluster, _) = Cluster::<S>::filled(9, 1);
     cluster.on(1, async |client| {
         let (replica, clock) =
@@ -257,13 +258,12 @@ fn sizes<S: Storage>() -> Violations {
         let before = size::size_bytes(&replica, clock.now()).await?;
         client.write(&["e", "f", "g", "h"]).await?;
         let grown = size::size_bytes(&replica, clock.now()).await?;
-        let middle = size::split_key(&replica).await?;
-        assert_eq!(middle.is_some(), client.partitions.context().is_on_disk, "{middle:?}");
-        client.partitions.split(middle.unwrap_or_else(|| "i".into())).await?;
+        client.partitions.split(size::split_key(&replica).await?.unwrap()).await?;
         let halved = size::size_bytes(&replica, clock.now()).await?;
         assert!(before < grown && (grown / 3..grown * 2 / 3).contains(&halved), "{before} {grown} {halved}");
         Ok(())
     });
+    REPORTS_SIZE.set(true);
     cluster.finish()
 }
 
