@@ -11,6 +11,7 @@ use quorate::host::SharedFileLog;
 use quorate::{Host, MultiPaxos, Raft, Tcp};
 use quorate_partitions::{Partitions, PartitionsConfig, PlannerConfig};
 use quorate_transactions::{Table, Tablet};
+use status_page::StatusPageConfig;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{CLUSTER, Failure};
@@ -49,6 +50,9 @@ pub(crate) struct Options {
     /// The address at which clients reach --client-listen, if that differs
     #[arg(long, value_parser = address::advertised)]
     advertise: Option<String>,
+    /// The address of the status page
+    #[arg(long, value_parser = address::listen)]
+    http: Option<String>,
     #[command(flatten)]
     planner: Planner,
     #[command(flatten)]
@@ -167,6 +171,10 @@ async fn run_on<E: Engine>(options: Options) -> Result<(), Failure> {
     let listener = ClientListenerConfig::default().advertised_address(options.advertise);
     let listener = listener.open_on_host(options.client_listen, &host, access).await?;
     table.serve(&listener)?;
+    let _page = match options.http {
+        Some(address) => Some(StatusPageConfig::default().open_for_partitions(address, &partitions).await?),
+        None => None,
+    };
     println!("ready");
 
     let stop = async {
