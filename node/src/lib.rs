@@ -77,6 +77,8 @@ pub use disk::{ApplyBatch, DiskError, DiskQueryable, DiskSnapshot, DiskStateMach
 pub use handle::Node;
 pub use handle::changes::{Change, ChangeError, Changes};
 pub use handle::health::HealthCheckGuard;
+#[doc(hidden)]
+pub use handle::log_position::LogPosition;
 pub use host::channel::HostChannel;
 pub use host::config::HostConfig;
 pub use host::{Host, HostStatus};

@@ -99,7 +99,7 @@ impl Handshake {
         let (me, peer) = (registry.identity.node, peer_hello.from);
         registry.security.check_caller(peer_io.socket, &registry.identity, peer)?;
         let local_hello = registry.hello(peer, peer_hello.purpose)?;
-        let agreement = registry.admit(peer_hello, &local_hello).map_err(|refusal| match refusal {
+        let agreement = peer_hello.agree(&local_hello).map_err(|refusal| match refusal {
             Refusal::SameNode { node } => {
                 let called = Caller(peer_io.socket.get_ref().as_tcp().and_then(|tcp| tcp.local_addr().ok()));
                 Refusal::OwnId { node, called, caller: source.listening_on(peer_hello.port) }

@@ -10,13 +10,14 @@ use std::time::Duration;
 use consensus_api::{Identity, Incarnation, NodeId, PeerRefusal, StoreId, TransportEvent};
 use credentials::{LogThrottle, printable};
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tracing::{debug, warn};
 
 use crate::caller::Caller;
 use crate::config::TcpConfig;
 use crate::dialled_process::DialledProcess;
 use crate::frame::MESSAGE_BYTES_MAX;
-use crate::hello::{Agreement, Hello, Purpose};
+use crate::hello::{Hello, Purpose};
 use crate::inbox::Inbox;
 use crate::peer_processes::{PeerProcess, PeerProcesses};
 use crate::refusal::{Refusal, kind_of};
@@ -28,6 +29,8 @@ const REPORTS_OF_OTHERS_MAX: usize = 256;
 const REPORTS_OF_LISTENER_MAX: usize = 8;
 /// Timeout of the liveness probe of a peer's old process. A member that has moved from a dead machine is delayed by this duration.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Minimum interval between 2 events about unknown peers, which bounds their rate whoever connects.
+const UNKNOWN_PEER_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The node's identity, configuration and knowledge of its peers, shared by all tasks of a transport.
 #[derive(Debug)]
@@ -67,6 +70,8 @@ struct State {
     incarnations: HashMap<NodeId, watch::Sender<Option<Incarnation>>>,
     /// The store IDs that the membership records.
     stores: HashMap<NodeId, StoreId>,
+    /// The time of the last event about an unknown peer.
+    unknown_peer_at: Option<Instant>,
 }
 
 impl Registry {
@@ -90,6 +95,7 @@ impl Registry {
             dialled: HashMap::new(),
             incarnations: HashMap::new(),
             stores: HashMap::new(),
+            unknown_peer_at: None,
         };
         Self { identity, config, security, inbox, port, state: Mutex::new(state) }
     }
@@ -103,21 +109,32 @@ impl Registry {
         })
     }
 
-    /// Negotiates with an inbound hello, and checks that its sender is a known peer.
-    pub(crate) fn admit(&self, peer_hello: &Hello, local_hello: &Hello) -> Result<Agreement, Refusal> {
-        let agreement = peer_hello.agree(local_hello)?;
-        if !self.knows(peer_hello.from) {
-            return Err(Refusal::UnknownPeer { peer: peer_hello.from, me: local_hello.from });
+    /// Refuses an authenticated node that is not a peer, and reports the address at which that node listens.
+    fn check_is_peer(&self, peer_hello: &Hello, source: Caller) -> Result<(), Refusal> {
+        let (peer, now) = (peer_hello.from, Instant::now());
+        let mut state = self.state();
+        if state.peers.contains_key(&peer) {
+            return Ok(());
         }
-        Ok(agreement)
+        let is_due = state.unknown_peer_at.is_none_or(|at| now >= at + UNKNOWN_PEER_INTERVAL);
+        if let Some(address) =
+            source.listening_on(peer_hello.port).0.filter(|_| is_due && peer_hello.port != 0)
+        {
+            state.unknown_peer_at = Some(now);
+            drop(state);
+            self.inbox.push_event(TransportEvent::UnknownPeer { peer, address: address.to_string() });
+        }
+        Err(Refusal::UnknownPeer { peer, me: self.identity.node })
     }
 
-    /// Admits the process behind an inbound connection that has passed all other checks. Refuses clones and duplicate node IDs.
+    /// Admits the process behind an inbound connection that has passed all other checks. Refuses unknown nodes, clones and duplicate
+    /// node IDs.
     pub(crate) async fn admit_process(
         &self,
         peer_hello: &Hello,
         source: Caller,
     ) -> Result<Arc<PeerProcess>, Refusal> {
+        self.check_is_peer(peer_hello, source)?;
         let address: Arc<str> = source.listening_on(peer_hello.port).to_string().into();
         match self.running_original(peer_hello).await {
             Some(original) if original.incarnation != peer_hello.incarnation => {

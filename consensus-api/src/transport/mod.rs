@@ -82,6 +82,15 @@ pub enum TransportEvent {
         /// The reason and the remedy, for the operator.
         reason: String,
     },
+    /// A node has passed the transport's authentication, and was rejected only because it is not a peer. The event is optional, and is
+    /// repeated while that node keeps connecting. A member that has lost contact with its cluster responds with
+    /// [`set_address`](Transport::set_address), because its peers may have been replaced while it was offline.
+    UnknownPeer {
+        /// The rejected node.
+        peer: NodeId,
+        /// The address at which the rejected node listens.
+        address: String,
+    },
 }
 
 /// The reason why [`Transport::send`] dropped a frame.

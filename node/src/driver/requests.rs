@@ -3,12 +3,14 @@
 use std::pin::pin;
 use std::task::Context;
 
-use consensus_api::{Engine, Index, LogReader, LogStorage, StateMachine, Time, Transport};
+use consensus_api::{Engine, Index, LogReader, LogStorage, StateMachine, StorageError, Time, Transport};
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use replica::{AppliedEntries, SHUT_DOWN};
 use tokio::task::yield_now;
 
 use crate::driver::{Driver, Stopping};
+use crate::handle::log_position::LogPosition;
 use crate::handle::request::{LogRead, Request};
 use crate::handle::ticket::{ProposalTicket, ReadFn, ReadTicket};
 
@@ -93,6 +95,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
                     // The caller may have stopped waiting.
                     let _ = response.send(self.replica.engine().membership().clone());
                 }
+                Request::LogPosition(response) => drop(response.send(self.log_position())),
                 Request::Stop(done) => {
                     self.begin_to_stop(now).waiting.push(done);
                 }
@@ -118,6 +121,12 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
                 Ok(Some(async move { reader.read(range, LOG_READ_BYTES).await }.boxed()))
             }
         }
+    }
+
+    /// Returns a future that reads the end of the log.
+    fn log_position(&self) -> BoxFuture<'static, Result<LogPosition, StorageError>> {
+        let (status, log) = (self.replica.standing(), (self.replica.identity().store, E::CAPABILITIES.holes));
+        LogPosition::read(log, (status.commit, status.last), self.log.reader(), self.log.snapshots()).boxed()
     }
 
     /// Begins a graceful shutdown, unless one is in progress. A leader transfers leadership first.

@@ -7,6 +7,7 @@ pub(crate) mod budget;
 pub(crate) mod changes;
 pub(crate) mod health;
 pub(crate) mod host_budget;
+pub(crate) mod log_position;
 mod metrics;
 mod observation;
 pub(crate) mod permit;

@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 use replica::{AdminRequest, Health, MemberReport, ReadLevel, SessionAnswer};
 use tokio::sync::oneshot;
 
+use crate::handle::log_position::LogPosition;
 use crate::handle::ticket::{ReadFn, SessionWaiter, Waiter, WriteResult};
 use crate::metrics::Counts;
 
@@ -23,6 +24,7 @@ pub(crate) enum Request<S: StateMachine> {
     OnApplier(ReadFn<S>),
     ReadLog { first: Index, response: oneshot::Sender<LogRead> },
     Members(oneshot::Sender<Membership>),
+    LogPosition(oneshot::Sender<BoxFuture<'static, Result<LogPosition, StorageError>>>),
     Health(HealthRequest),
     Metrics(oneshot::Sender<Counts>),
     Warn(String),
@@ -110,6 +112,7 @@ impl<S: StateMachine> Request<S> {
             // The caller sees that its channel is closed.
             Self::ReadLog { .. }
             | Self::Members(_)
+            | Self::LogPosition(_)
             | Self::Health(_)
             | Self::Metrics(_)
             | Self::Warn(_)

@@ -18,13 +18,15 @@ pub(crate) struct GroupSetup {
     pub(crate) interned: Arc<Interned>,
     /// The seed of all randomness, in a simulation.
     pub(crate) simulation_seed: Option<u64>,
+    /// Whether the log replaces the log of group 0. Such a log begins a new cluster on purpose.
+    pub(crate) has_replacement_log: bool,
 }
 
 impl GroupSetup {
     /// Returns whether the host's storage replaces a damaged storage. See
     /// [`RecoveredGroups::is_substitute`](consensus_api::RecoveredGroups::is_substitute).
     pub(crate) fn is_substitute(&self) -> bool {
-        self.registration.transport.shared.settings.is_substitute
+        self.registration.transport.shared.settings.is_substitute && !self.has_replacement_log
     }
 }
 

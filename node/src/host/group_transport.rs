@@ -24,6 +24,8 @@ pub(crate) struct GroupTransport {
     pub(crate) shared: Arc<HostShared>,
     pub(crate) mailbox: Arc<Mailbox>,
     pub(crate) group: GroupId,
+    /// Whether all frames from and to the group's replica are dropped.
+    pub(crate) is_detached: bool,
 }
 
 /// The reservation of a group ID on a host. While it exists, the group's frames go to its mailbox, and no other replica of the group can
@@ -50,13 +52,13 @@ impl GroupRegistration {
             );
         };
         let mailbox = vacant.insert(Arc::new(mailbox)).clone();
-        Ok(Self { transport: GroupTransport { shared: shared.clone(), mailbox, group } })
+        Ok(Self { transport: GroupTransport { shared: shared.clone(), mailbox, group, is_detached: false } })
     }
 }
 
 impl Drop for GroupRegistration {
     fn drop(&mut self) {
-        let GroupTransport { shared, mailbox, group } = &self.transport;
+        let GroupTransport { shared, mailbox, group, .. } = &self.transport;
         lock(&shared.mailboxes).remove(group);
         shared.counts.queued_bytes.fetch_sub(mailbox.clear(), Relaxed);
         shared.departures.notify_waiters();
@@ -77,6 +79,9 @@ impl Transport for GroupTransport {
     }
 
     fn send(&mut self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
+        if self.is_detached {
+            return Err(SendError::Unreachable);
+        }
         if self.group == GroupId::ZERO {
             return self
                 .shared
@@ -90,7 +95,12 @@ impl Transport for GroupTransport {
     }
 
     fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
-        self.mailbox.poll(cx, &self.shared.counts.queued_bytes)
+        loop {
+            let arrival = self.mailbox.poll(cx, &self.shared.counts.queued_bytes);
+            if !self.is_detached || arrival.is_pending() {
+                return arrival;
+            }
+        }
     }
 
     fn frame_bytes_max(&self) -> usize {

@@ -85,7 +85,10 @@ impl Mailbox {
         let is_needed = state.quiescent.is_none()
             || !matches!(
                 arrival,
-                TransportEvent::Connected(_) | TransportEvent::Unreachable(_) | TransportEvent::Down(_)
+                TransportEvent::Connected(_)
+                    | TransportEvent::Unreachable(_)
+                    | TransportEvent::Down(_)
+                    | TransportEvent::UnknownPeer { .. }
             );
         if !is_needed || !has_capacity && state.bytes + bytes > BYTES_MIN {
             return;

@@ -21,7 +21,10 @@ use std::pin::pin;
 use std::sync::atomic::Ordering::{Relaxed, Release};
 use std::sync::{Arc, Mutex};
 
-use consensus_api::{Clock, ClusterName, Error, Generation, GroupId, NodeId, PeerConnection, Prng};
+use consensus_api::{
+    Clock, ClusterName, Error, Generation, GroupId, Identity, Index, LogStorage, NodeId, PeerConnection,
+    Prng, StartError, StorageError, StoreId,
+};
 use futures::future::{Either, select};
 use replica::{NodeConfig, RUNTIME_GONE, SHUT_DOWN};
 use tokio::runtime::Handle;
@@ -33,6 +36,7 @@ use crate::host::host_state::HostState;
 use crate::host::mailbox::{Mailbox, Notices};
 use crate::host::shared::HostShared;
 use crate::lock::lock;
+use crate::start::builder::random_u64;
 
 /// A process that is a member of many groups. [`Host::builder`] starts a host, and [`group`](Self::group) starts its replicas.
 ///
@@ -48,7 +52,7 @@ pub struct Host<D = (), E = D> {
 
 /// The state that all handles of a host share.
 pub(crate) struct HostInner {
-    pub(crate) cluster: ClusterName,
+    pub(crate) identity: Identity,
     pub(crate) state: Arc<HostState>,
     pub(crate) group_config: NodeConfig,
     /// The source of the groups' seeds, in a simulation.
@@ -96,7 +100,7 @@ impl<D, E> Host<D, E> {
 
     /// Returns the name of the cluster.
     pub fn cluster(&self) -> &ClusterName {
-        &self.inner.cluster
+        &self.inner.identity.cluster
     }
 
     /// Returns the clock that all groups use.
@@ -112,6 +116,30 @@ impl<D, E> Host<D, E> {
     /// Returns the groups that have a log on this host, running or not, in ascending order. Start these groups after a restart.
     pub fn groups(&self) -> Vec<GroupId> {
         lock(&self.inner.state.storage).as_ref().map(|storage| storage.groups()).unwrap_or_default()
+    }
+
+    /// Returns whether the log of `group` has, or has had, an entry. The group must be among [`groups`](Self::groups), and must not be running.
+    /// A replica that is started with
+    /// [`join`](crate::GroupBuilder::join) on a log without entries can no longer bootstrap its group.
+    ///
+    /// # Errors
+    /// [`StartError`] if the group is running, or if the storage has failed.
+    #[doc(hidden)]
+    pub fn has_entries(&self, group: GroupId) -> Result<bool, StartError> {
+        let _registration = GroupRegistration::new(self.shared(), group, Mailbox::default())
+            .map_err(|problem| StartError::Group { group, problem })?;
+        let mut log = lock(&self.inner.state.storage).as_mut().ok_or(StorageError::Poisoned)?.log(group)?;
+        let identity = Identity { store: StoreId::default(), ..self.inner.identity.clone() };
+        Ok(log.attach(&identity)?.outline.last() > Index::ZERO)
+    }
+
+    /// Returns a random number that differs at each call, also across restarts. In a simulation it derives from the seed.
+    ///
+    /// # Errors
+    /// [`StartError`] if the system has no source of randomness.
+    #[doc(hidden)]
+    pub fn random(&self) -> Result<u64, StartError> {
+        self.inner.simulation.as_ref().map_or_else(random_u64, |random| Ok(lock(random).roll()))
     }
 
     /// Returns the host's status.

@@ -3,7 +3,7 @@
 //! The lock order is the order of the fields. A mailbox's lock comes last.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::Waker;
 use std::time::Duration;
@@ -27,6 +27,8 @@ pub(crate) struct HostShared {
     pub(crate) pools: Arc<Pools>,
     pub(crate) budget: Arc<HostBudget>,
     pub(crate) counts: Counts,
+    /// The number under which the storage keeps the log of group 0.
+    pub(crate) group_zero_log: AtomicU32,
     /// The cause of the host's failure or shutdown. Once it is set, no group can start.
     pub(crate) stopped: OnceLock<Arc<str>>,
     /// Notified when a group's mailbox is removed.

@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -129,6 +130,9 @@ impl Task {
                 }
                 TransportEvent::Down(peer) => self.report_down(*peer, &mailboxes),
                 TransportEvent::Refused { reason, .. } => state.warn(reason),
+                TransportEvent::UnknownPeer { .. } if group_zero.is_none() => {
+                    self.deliver_to_other_groups(&arrival, &mailboxes);
+                }
                 _ => {}
             }
             group_zero.into_iter().for_each(|group_zero| group_zero.deliver(arrival.clone(), bytes));
@@ -307,7 +311,10 @@ impl Task {
         }
         if !overdue.is_empty() {
             let mailboxes = lock(&state.shared.mailboxes);
-            overdue.into_iter().for_each(|group| notify(group, Notices::COMPACT, &mailboxes));
+            let group_zero_log = GroupId(state.shared.group_zero_log.load(Relaxed));
+            for log in overdue {
+                notify(if log == group_zero_log { GroupId::ZERO } else { log }, Notices::COMPACT, &mailboxes);
+            }
         }
     }
 

@@ -350,6 +350,10 @@ fn attach_log(
     let mut recovered = storage.attach(identity)?;
     let is_only_member = initial_members.voters().len() == 1;
     recovered.is_substitute |= is_only_member && group_setup.is_some_and(GroupSetup::is_substitute);
+    if group_setup.is_some_and(|setup| setup.registration.transport.is_detached) {
+        // An engine limits the watermark to the entries before the first gap.
+        recovered.outline.watermark = recovered.outline.last();
+    }
     if by_default && recovered.outline == LogSummary::default() {
         tracing::info!(
             "no engine was named, so this new log is one of {}: {NAME_AN_ENGINE}",

@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::fmt;
+use std::sync::atomic::Ordering::Relaxed;
 
 use consensus_api::{Engine, GroupId, NodeId, StartError, StateMachine, StorageError};
 use replica::NodeConfig;
@@ -39,6 +40,8 @@ impl<D, E> Host<D, E> {
             config,
             engine_options: None,
             joins: false,
+            is_detached: false,
+            replacement_log: None,
         }
     }
 }
@@ -52,6 +55,8 @@ pub struct GroupBuilder<S, D, E> {
     config: NodeConfig,
     engine_options: Option<Box<dyn Any + Send>>,
     joins: bool,
+    is_detached: bool,
+    replacement_log: Option<GroupId>,
 }
 
 impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
@@ -59,6 +64,24 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
     #[must_use]
     pub const fn join(mut self) -> Self {
         self.joins = true;
+        self
+    }
+
+    /// Starts the replica without contact to other members, and applies all entries of its log, including uncommitted entries. **The log
+    /// must never be used in its group again.** Use this to read the state of a survivor after its group has lost its quorum.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn unsafe_detach(mut self) -> Self {
+        (self.joins, self.is_detached) = (true, true);
+        self
+    }
+
+    /// Makes group 0 use the log of the otherwise unused group `log`. The own log of group 0 cannot be removed, so this is how group 0 begins
+    /// again as a new cluster. Other groups ignore this setting.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn replacement_log(mut self, log: GroupId) -> Self {
+        self.replacement_log = Some(log).filter(|log| self.group == GroupId::ZERO && *log != GroupId::ZERO);
         self
     }
 
@@ -89,7 +112,17 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
     where
         E: Choice,
     {
-        let Self { host, group, members, machine, config, engine_options, joins } = self;
+        let Self {
+            host,
+            group,
+            members,
+            machine,
+            config,
+            engine_options,
+            joins,
+            is_detached,
+            replacement_log,
+        } = self;
         let (inner, node) = (&host.inner, host.id());
         let shared = &inner.state.shared;
         if config.timing() != shared.settings.timing {
@@ -101,14 +134,23 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
         if !joins {
             check_members(node, &members)?;
         }
-        let registration = GroupRegistration::new(shared, group, Mailbox::for_replica())
+        let mut registration = GroupRegistration::new(shared, group, Mailbox::for_replica())
             .map_err(|problem| StartError::Group { group, problem })?;
-        let log = lock(&inner.state.storage).as_mut().ok_or(StorageError::Poisoned)?.log(group)?;
+        registration.transport.is_detached = is_detached;
+        let log_number = replacement_log.unwrap_or(group);
+        let log = lock(&inner.state.storage).as_mut().ok_or(StorageError::Poisoned)?.log(log_number)?;
+        if group == GroupId::ZERO {
+            shared.group_zero_log.store(log_number.0, Relaxed);
+        }
         let transport = registration.transport.clone();
         let seed = inner.simulation.as_ref().map(|random| lock(random).roll());
-        let group_setup =
-            GroupSetup { registration, interned: inner.interned.clone(), simulation_seed: seed };
-        let builder = Builder::<S, D, D, _, _>::new(inner.cluster.to_string(), node, members, machine);
+        let group_setup = GroupSetup {
+            registration,
+            interned: inner.interned.clone(),
+            simulation_seed: seed,
+            has_replacement_log: replacement_log.is_some(),
+        };
+        let builder = Builder::<S, D, D, _, _>::new(host.cluster().to_string(), node, members, machine);
         let builder = builder
             .storage(log)
             .transport(transport)

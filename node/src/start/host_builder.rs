@@ -2,6 +2,7 @@
 
 use std::marker::PhantomData;
 use std::num::NonZeroUsize;
+use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::{fmt, thread};
 
@@ -205,6 +206,7 @@ fn start(
         }),
         budget: Arc::new(HostBudget::new(config.request_bytes_max)),
         counts: Counts::default(),
+        group_zero_log: AtomicU32::new(0),
         stopped: OnceLock::new(),
         departures: Notify::new(),
         mailboxes: Mutex::default(),
@@ -216,15 +218,7 @@ fn start(
     let (running, ended) = watch::channel(());
     runtime.spawn(Task::new(state.clone(), running).run().instrument(span.clone()));
     let simulation = simulation_seed.map(|_| Mutex::new(random));
-    Ok(HostInner {
-        cluster: identity.cluster,
-        state,
-        group_config,
-        simulation,
-        interned: Arc::default(),
-        runtime,
-        ended,
-    })
+    Ok(HostInner { identity, state, group_config, simulation, interned: Arc::default(), runtime, ended })
 }
 
 /// Spawns a worker for each thread of `runtime`. A simulation has one thread, so its seed selects the number of workers.

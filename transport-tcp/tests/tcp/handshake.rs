@@ -80,9 +80,12 @@ async fn wrong_node_at_address_is_refused() {
     reports.sort();
     assert!(reports[0].contains("looked for node 2 where node 3 answers"), "{reports:?}");
     assert!(reports[1].contains("node 3 is not among the peers of node 1"), "{reports:?}");
+    let unknown = TransportEvent::UnknownPeer { peer: NodeId(3), address: c_at.to_string() };
+    a.until(&unknown).await;
     for member in [&mut a, &mut c] {
         let later = member.events_within(QUIET_PERIOD).await;
-        assert!(later.iter().all(|event| matches!(event, TransportEvent::Unreachable(_))), "{later:?}");
+        let is_expected = |event| matches!(event, &TransportEvent::Unreachable(_)) || *event == unknown;
+        assert!(later.iter().all(is_expected), "{later:?}");
     }
 }
 

@@ -52,6 +52,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             }
             TransportEvent::Down(peer) => self.record_down(now, peer),
             TransportEvent::Refused { reason, .. } => self.cx.warn(reason),
+            TransportEvent::UnknownPeer { peer, address } => {
+                self.members.peers.unknown_peer_refused(
+                    peer,
+                    address,
+                    self.engine.membership(),
+                    &mut self.cx,
+                );
+            }
             _ => {}
         }
     }

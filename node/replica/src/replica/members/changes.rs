@@ -86,6 +86,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let (effective, members, cx) = (self.engine.membership(), &mut *self.members, &mut self.cx);
         let peers = &mut members.peers;
         peers.discovery.discover(effective, &members.versions, cx);
+        peers.unknown.review(effective, cx);
         let have_connections_changed = std::mem::take(&mut peers.discovery.have_connections_changed);
         peers.records.set_leadership(
             cx.now,

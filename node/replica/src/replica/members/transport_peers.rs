@@ -2,6 +2,7 @@
 
 mod address_discovery;
 mod address_records;
+mod unknown_peers;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -12,6 +13,7 @@ use consensus_api::{Index, LogSummary, Membership, NodeId, Time};
 use crate::replica::context::Context;
 use crate::replica::members::transport_peers::address_discovery::AddressDiscovery;
 use crate::replica::members::transport_peers::address_records::AddressRecords;
+use crate::replica::members::transport_peers::unknown_peers::UnknownPeers;
 use crate::replica::outputs::Action;
 
 /// The peers that the transport knows, and the state of address discovery and recording.
@@ -28,6 +30,7 @@ pub(crate) struct TransportPeers {
     timeout: Duration,
     pub(crate) discovery: AddressDiscovery,
     pub(crate) records: AddressRecords,
+    pub(crate) unknown: UnknownPeers,
 }
 
 impl TransportPeers {
@@ -39,6 +42,7 @@ impl TransportPeers {
             timeout,
             discovery: AddressDiscovery::new(),
             records: AddressRecords::new(),
+            unknown: UnknownPeers::default(),
         }
     }
 
@@ -51,6 +55,7 @@ impl TransportPeers {
     pub(crate) fn is_steady(&self, effective: &Membership, cx: &Context) -> bool {
         let are_addresses_kept = || self.discovery.is_steady(effective, cx) && self.records.is_steady(cx);
         self.logged.is_none()
+            && self.unknown.is_steady()
             && self.known == *effective
             && self.next_deadline() == Time::MAX
             && (!cx.capabilities.membership_change || are_addresses_kept())
