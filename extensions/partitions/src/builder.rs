@@ -2,23 +2,25 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::future::pending;
-use std::sync::Arc;
+use std::sync::{Arc, RwLock};
 
-use consensus_api::{Engine, EngineName, GroupId, NodeId, OptionError, StartError};
+use consensus_api::{Engine, EngineName, NodeId, OptionError, StartError};
 use node::{Choice, Host};
 use tokio::runtime::Handle;
 
 use crate::config::PartitionsConfig;
 use crate::context::HostContext;
+use crate::gossip::Gossip;
 use crate::handle::{Partitions, listener_factory};
 use crate::image::Exports;
 use crate::key::Key;
 use crate::map::layout::{Layout, Scheme};
 use crate::map::machine::{LatestMap, MapMachine};
+use crate::map_manager::MapManager;
 use crate::partition::Partition;
 use crate::planner::driver;
 use crate::reconciler::Reconciler;
+use crate::reconciler::readmission::report_lost_logs;
 use crate::replica_manager::{Configure, ReplicaManager};
 use crate::router::Router;
 use crate::rpc::Rpc;
@@ -145,7 +147,8 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
         self
     }
 
-    /// Starts the partitions as tasks of the current tokio runtime, and returns at once. Requests wait until this host has synced the map.
+    /// Starts the partitions as tasks of the current tokio runtime, and returns at once. Requests wait until this host has a map, and
+    /// has asked the other hosts for a newer map.
     ///
     /// # Errors
     /// [`StartError`], whose message names the remedy.
@@ -156,58 +159,55 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
         let Self { host, factory, config, configure_map, configure_shard, .. } = self;
         factory.check()?;
         let (id, clock, latest) = (host.id(), host.clock(), Arc::new(LatestMap::default()));
-        let rpc = Rpc::new(host.channel(CHANNEL)?, clock.clone(), config.probe_timeout);
-        let voters = layout.as_ref().map_or(&[][..], Layout::map_voters);
-        let map_replica =
-            configure_map(host.group(GroupId::ZERO, voters.iter().copied(), MapMachine::new(latest.clone())));
-        let map_replica =
-            if voters.contains(&id) { map_replica.start() } else { map_replica.join().start() }?
-                .of_any_engine();
+        let rpc = Rpc::new(host.channel(CHANNEL)?, clock.clone(), config.probe_timeout, host.random()?);
+        let initial_hosts = layout.as_ref().map(|layout| layout.hosts.clone()).unwrap_or_default();
+        let mut map_manager = MapManager {
+            host: host.clone(),
+            configure: configure_map,
+            latest: latest.clone(),
+            layout,
+            generation: 0,
+        };
+        let map_replica = map_manager.start_newest()?;
         if map_replica.status().engine == LEADERLESS {
             let problem = "has no leader, which splits and moves need; choose Raft or Multi-Paxos";
             return Err(OptionError::new("engine", problem).into());
         }
-        let (replicas, applied_epoch, is_stopped) = Default::default();
+        let (replicas, applied_epoch, signals, is_admitted, is_stopped) = Default::default();
         let context = Arc::new(HostContext {
             id,
             clock,
             config,
-            map_replica,
+            map_replica: RwLock::new(map_replica),
             latest,
             rpc,
             statistics: Statistics::new(id, host.group_config()),
             replicas,
             applied_epoch,
+            signals,
+            is_admitted,
             is_stopped,
             is_on_disk: factory.is_on_disk(),
             exports: Exports::default(),
         });
         let router = Arc::new(Router::new(context.clone()));
         let listener_factory = listener_factory(host.clone());
-        let replica_manager = ReplicaManager {
-            context: context.clone(),
-            host,
-            factory,
-            configure_shard,
-            failing: BTreeSet::new(),
-        };
+        let gossip = Gossip::new(context.clone(), host.clone(), initial_hosts);
+        let replica_manager = ReplicaManager::new(context.clone(), host, factory, configure_shard);
         let (server, reconciler) = (Server::new(router.clone()), Reconciler::new(router.clone()));
         let manage_replicas = async move {
-            unless(context.map_replica.run_until(pending::<()>()), replica_manager.run(layout)).await;
+            unless(map_manager.run(&context), replica_manager.run()).await;
             context.stop();
         };
-        let reconcile = async move { _ = reconciler.run().await };
-        let planner = runtime.spawn(driver::run(router.clone()));
-        Ok(Partitions::new(
-            router,
-            listener_factory,
-            vec![
-                runtime.spawn(server.run()),
-                runtime.spawn(manage_replicas),
-                runtime.spawn(reconcile),
-                planner,
-            ],
-        ))
+        let tasks = vec![
+            runtime.spawn(server.run()),
+            runtime.spawn(manage_replicas),
+            runtime.spawn(async move { _ = gossip.run().await }),
+            runtime.spawn(async move { _ = reconciler.run().await }),
+            runtime.spawn(report_lost_logs(router.clone())),
+            runtime.spawn(driver::run(router.clone())),
+        ];
+        Ok(Partitions::new(router, listener_factory, tasks))
     }
 
     fn layout(&self) -> Result<Option<Layout>, OptionError> {

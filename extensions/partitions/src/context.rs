@@ -1,8 +1,9 @@
 //! [`HostContext`]: the state that the router, server, replica manager and reconciler of one host share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 
 use consensus_api::{Clock, GroupId, Index, NodeId, Time};
@@ -21,7 +22,7 @@ use crate::rpc::message::Presence;
 use crate::shard::Shard;
 use crate::shard::request::{Reply, Request};
 use crate::statistics::Statistics;
-use crate::timer::{sleep_until, unless};
+use crate::timer::{Attempts, sleep_until, unless};
 
 pub(crate) type Replicas<S> = BTreeMap<GroupId, Node<Shard<S>>>;
 
@@ -30,21 +31,169 @@ pub(crate) struct HostContext<S: Partition> {
     pub(crate) id: NodeId,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) config: PartitionsConfig,
-    /// This host's replica of group 0.
-    pub(crate) map_replica: Node<MapMachine>,
+    /// This host's replica of group 0. A recovery of the map replaces it.
+    pub(crate) map_replica: RwLock<Node<MapMachine>>,
     pub(crate) latest: Arc<LatestMap>,
     pub(crate) rpc: Rpc,
     pub(crate) statistics: Statistics,
     pub(crate) replicas: RwLock<Replicas<S>>,
-    /// The epoch of the last map that the replica manager has applied.
+    /// The epoch of the last synced map that the replica manager has applied.
     pub(crate) applied_epoch: AtomicU64,
+    pub(crate) signals: Mutex<Signals>,
+    pub(crate) is_admitted: AtomicBool,
     pub(crate) is_stopped: AtomicBool,
     /// True if the partitions keep their states on disk.
     pub(crate) is_on_disk: bool,
     pub(crate) exports: Exports,
 }
 
+/// Rarely changing state that one task passes to another task. Each change wakes the waiters of [`HostContext::map_where`].
+#[derive(Default)]
+pub(crate) struct Signals {
+    /// The generation of the map in whose log this start is recorded.
+    synced_generation: Option<u32>,
+    /// The reason why this host does not serve yet. `None` until the host has asked the other hosts for their maps.
+    obstacle: Option<String>,
+    /// The hosts that have connected, and have not been asked for their maps since.
+    new_connections: BTreeSet<NodeId>,
+    /// The map with which this host is to bootstrap a new generation.
+    first_map: Option<Map>,
+    /// For each locally led group, the hosts that have reported the loss of their logs.
+    lost_logs: BTreeMap<GroupId, BTreeSet<NodeId>>,
+    /// Whether the reconciler has yet to see an entry of `lost_logs`.
+    has_new_lost_logs: bool,
+    /// The epoch of the last map that the replica manager has applied, synced or not, and the groups that failed to start with it.
+    replicas_started: Option<(u64, BTreeMap<GroupId, String>)>,
+}
+
+/// The result of the checks at the start of a host.
+pub(crate) enum Admission {
+    /// The host must not serve, for this reason.
+    Waiting(String),
+    Admitted,
+}
+
 impl<S: Partition> HostContext<S> {
+    fn signals(&self) -> MutexGuard<'_, Signals> {
+        self.signals.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn signal(&self, change: impl FnOnce(&mut Signals)) {
+        change(&mut self.signals());
+        self.latest.wake();
+    }
+
+    /// Returns true once this start is recorded in the map's log. From then on, the latest map is at least as new as any map that this host
+    /// has acted on.
+    pub(crate) fn is_synced(&self) -> bool {
+        self.synced_map().is_some()
+    }
+
+    /// Returns the latest map, if this start is recorded in the generation of that map.
+    pub(crate) fn synced_map(&self) -> Option<Arc<Map>> {
+        // Read the generation first, so that the map is no older than this start.
+        let generation = self.signals().synced_generation?;
+        Some(self.latest.get()).filter(|map| map.generation() == generation)
+    }
+
+    pub(crate) fn set_synced(&self, generation: u32) {
+        self.signal(|signals| signals.synced_generation = Some(generation));
+    }
+
+    /// Returns true once this host may serve requests.
+    pub(crate) fn is_admitted(&self) -> bool {
+        self.is_admitted.load(Ordering::Acquire)
+    }
+
+    /// Returns true once this host has asked the other hosts for their maps.
+    pub(crate) fn has_asked_hosts(&self) -> bool {
+        self.is_admitted() || self.signals().obstacle.is_some()
+    }
+
+    pub(crate) fn set_admission(&self, admission: Admission) {
+        self.signal(|signals| match admission {
+            Admission::Waiting(obstacle) => signals.obstacle = Some(obstacle),
+            Admission::Admitted => self.is_admitted.store(true, Ordering::Release),
+        });
+    }
+
+    /// Returns the error for a request that arrives before this host is admitted.
+    pub(crate) fn not_admitted(&self) -> Error {
+        let obstacle = self.signals().obstacle.clone();
+        let why = obstacle.unwrap_or_else(|| "it is asking the other hosts for their maps".to_owned());
+        Error::unavailable(format!("host {} does not serve yet: {why}", self.id))
+    }
+
+    pub(crate) fn add_new_connection(&self, host: NodeId) {
+        self.signal(|signals| _ = signals.new_connections.insert(host));
+    }
+
+    pub(crate) fn has_new_connections(&self) -> bool {
+        !self.signals().new_connections.is_empty()
+    }
+
+    pub(crate) fn take_new_connections(&self) -> BTreeSet<NodeId> {
+        mem::take(&mut self.signals().new_connections)
+    }
+
+    pub(crate) fn set_first_map(&self, map: Map) {
+        self.signal(|signals| signals.first_map = Some(map));
+    }
+
+    pub(crate) fn has_first_map(&self) -> bool {
+        self.signals().first_map.is_some()
+    }
+
+    pub(crate) fn take_first_map(&self) -> Option<Map> {
+        self.signals().first_map.take()
+    }
+
+    pub(crate) fn report_lost_logs(&self, host: NodeId, groups: impl Iterator<Item = GroupId>) {
+        let groups: Vec<GroupId> = groups.collect();
+        self.signal(|signals| {
+            for group in groups {
+                signals.has_new_lost_logs |= signals.lost_logs.entry(group).or_default().insert(host);
+            }
+        });
+    }
+
+    pub(crate) fn has_new_lost_logs(&self) -> bool {
+        self.signals().has_new_lost_logs
+    }
+
+    /// Returns the groups for which a host has reported the loss of its log.
+    pub(crate) fn groups_with_lost_logs(&self) -> BTreeSet<GroupId> {
+        let mut signals = self.signals();
+        signals.has_new_lost_logs = false;
+        signals.lost_logs.retain(|group, _| self.leads(*group));
+        signals.lost_logs.keys().copied().collect()
+    }
+
+    pub(crate) fn take_lost_logs(&self, group: GroupId) -> BTreeSet<NodeId> {
+        self.signals().lost_logs.remove(&group).unwrap_or_default()
+    }
+
+    pub(crate) fn set_replicas_started(&self, epoch: u64, failures: BTreeMap<GroupId, String>) {
+        self.signal(|signals| signals.replicas_started = Some((epoch, failures)));
+    }
+
+    /// Returns the groups that failed to start, once the replica manager has applied a map with at least this epoch.
+    pub(crate) fn start_failures(&self, epoch: u64) -> Option<BTreeMap<GroupId, String>> {
+        let signals = self.signals();
+        signals.replicas_started.as_ref().filter(|(applied, _)| *applied >= epoch).map(|(_, it)| it.clone())
+    }
+}
+
+impl<S: Partition> HostContext<S> {
+    /// Returns this host's replica of group 0. Do not keep it, because a recovery of the map replaces it.
+    pub(crate) fn map_replica(&self) -> Node<MapMachine> {
+        self.map_replica.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn set_map_replica(&self, replica: Node<MapMachine>) {
+        *self.map_replica.write().unwrap_or_else(PoisonError::into_inner) = replica;
+    }
+
     pub(crate) fn replica(&self, group: GroupId) -> Option<Node<Shard<S>>> {
         self.replicas.read().unwrap_or_else(PoisonError::into_inner).get(&group).cloned()
     }
@@ -62,7 +211,7 @@ impl<S: Partition> HostContext<S> {
     /// Returns the leader of `group`, as known to the local replica.
     pub(crate) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
         if group == GroupId::ZERO {
-            self.map_replica.known_leader()
+            self.map_replica().known_leader()
         } else {
             self.replica(group)?.known_leader()
         }
@@ -75,8 +224,11 @@ impl<S: Partition> HostContext<S> {
     pub(crate) fn presence(&self, group: GroupId) -> Presence {
         // Read the epoch first, so that the replica is at least as current as that epoch.
         let applied_epoch = self.applied_epoch.load(Ordering::Acquire);
-        let status =
-            self.replica(group).map(|replica| replica.status()).filter(|status| status.stopped.is_none());
+        let status = match group {
+            GroupId::ZERO => Some(self.map_replica().status()),
+            _ => self.replica(group).map(|replica| replica.status()),
+        };
+        let status = status.filter(|status| status.stopped.is_none());
         let mut refusals = status.iter().flat_map(|status| &status.refused_stores);
         let lacks_log = refusals.find(|refusal| refusal.node == self.id).map(|refusal| refusal.known.0);
         let has_begun = status.as_ref().is_some_and(|status| status.applied > Index::ZERO);
@@ -124,15 +276,15 @@ impl<S: Partition> HostContext<S> {
 
     /// Returns a map that includes every change made before this call.
     pub(crate) async fn current_map(&self) -> Result<Arc<Map>, Error> {
-        self.map_replica.read(|_| ()).await?;
+        self.map_replica().read(|_| ()).await?;
         Ok(self.latest.get())
     }
 
     pub(crate) async fn change(&self, change: Change) -> Result<(), Error> {
-        self.map_replica.propose(change).await?
+        self.map_replica().propose(change).await?
     }
 
-    /// Waits until this host's start is recorded and the map satisfies `holds`. Returns `None` at the deadline.
+    /// Waits until the latest map satisfies `holds`. The map may be empty or stale. Returns `None` at the deadline.
     pub(crate) async fn map_where(
         &self,
         deadline: Time,
@@ -143,8 +295,7 @@ impl<S: Partition> HostContext<S> {
             if self.is_stopped.load(Ordering::Acquire) {
                 return Err(Error::Stopped);
             }
-            // Read the incarnation first, so that the map is no older than this start.
-            if let Some(map) = self.rpc.incarnation().map(|_| self.latest.get()).filter(|map| holds(map)) {
+            if let Some(map) = Some(self.latest.get()).filter(|map| holds(map)) {
                 return Ok(Some(map));
             }
             if self.clock.now() >= deadline {
@@ -154,17 +305,17 @@ impl<S: Partition> HostContext<S> {
         }
     }
 
-    /// Returns the newest map that this host has seen, and waits for the first map.
+    /// Returns the newest map that this host has seen, and waits until this host may serve requests.
     pub(crate) async fn known_map(&self, deadline: Time) -> Result<Arc<Map>, Error> {
-        let map = self.map_where(deadline, |map| !map.partitions().is_empty()).await?;
-        map.ok_or_else(|| {
-            let why = self
-                .map_replica
-                .status()
-                .why_no_leader()
-                .unwrap_or_else(|| "the sync is in progress".to_owned());
-            Error::unavailable(format!("host {} has not synced the map since its start: {why}", self.id))
-        })
+        self.map_where(deadline, |_| self.is_admitted()).await?.ok_or_else(|| self.not_admitted())?;
+        // Read the map after the admission, so that it includes the maps of the other hosts.
+        Ok(self.latest.get())
+    }
+
+    /// Returns the backoff and the deadline for an operator's call.
+    pub(crate) fn attempts(&self) -> Attempts<'_> {
+        let (backoff, deadline) = (self.config.probe_timeout / 2, self.after(self.config.change_deadline));
+        Attempts { clock: &*self.clock, backoff, deadline }
     }
 
     pub(crate) fn after(&self, time: Duration) -> Time {

@@ -37,7 +37,7 @@ pub(crate) async fn begin<S: Partition>(
     let context = &*router.context;
     let attempt = |map: Arc<Map>| async move {
         let Some(group) = group_after(&map, after)? else { return Ok(None) };
-        let incarnation = context.rpc.incarnation().ok_or(Error::Stopped)?;
+        let incarnation = context.rpc.incarnation();
         let id = context.exports.next_id(context.id, incarnation.0);
         let (host, image) = router.call_any_replica(&map, group, BeginExport { id, group }).await?;
         Ok(Some(Export { image, host, id }))
@@ -146,7 +146,7 @@ impl<S: Partition> Procedure<S> for ReadExport {
             return Err(gone(router));
         }
         let chunk =
-            router.context.map_replica.run_blocking(move || exported.spool.chunk(self.number)).await?;
+            router.context.map_replica().run_blocking(move || exported.spool.chunk(self.number)).await?;
         chunk.map_err(|error| Error::unavailable(format!("the export cannot be read: {error}")))
     }
 }

@@ -16,7 +16,9 @@
 //! | `admin` | The requests of operators, in the same process or on the client port. |
 //! | [`backup`] | The format of a backup, and the steps of a restore. |
 //! | `replica_manager` | Starting and removing the replicas of this host. |
+//! | `map_manager`, `gossip` | Running this host's replica of the map, and fetching maps from other hosts. |
 //! | `reconciler` | Executing the steps of splits and moves. |
+//! | `recovery` | Rebuilding the map and partitions that have lost their quorums. |
 //! | `report`, `statistics` | Collecting the state of all hosts and replicas. |
 //! | `planner` | Deciding on leadership transfers, moves, splits and the replacement of dead hosts. |
 //!
@@ -39,15 +41,18 @@ mod directories;
 mod disk_partition;
 mod error;
 mod export;
+mod gossip;
 mod handle;
 mod image;
 mod import;
 mod key;
 mod map;
+mod map_manager;
 mod mutation;
 mod partition;
 mod planner;
 mod reconciler;
+mod recovery;
 mod remote;
 mod replica_manager;
 mod report;
@@ -73,6 +78,7 @@ pub use map::plan::Move;
 pub use map::{Map, MapEntry, Split};
 pub use partition::Partition;
 pub use planner::plan::Plan;
+pub use recovery::plan::{MapRecovery, PartitionRecovery, RecoveryPlan, Survivor};
 pub use remote::builder::RemoteBuilder;
 pub use remote::client::RemotePartitions;
 pub use remote::config::RemoteConfig;

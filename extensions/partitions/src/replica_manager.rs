@@ -1,126 +1,187 @@
 //! [`ReplicaManager`]: starts the replicas that the map assigns to this host, and removes those that it no longer assigns.
 //!
-//! The manager never acts on a map from before its own start. With such a map it might remove a log that is needed again, or bootstrap
-//! a group a second time after the group has moved away.
+//! Until this start is recorded in the map's log, the manager may have a map that is older than a map that it has acted on. With such a map
+//! it might remove a log that is needed again, or bootstrap a group a second time after the group has moved away. So until then it only
+//! starts the replicas whose logs have entries, which is safe with any map.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use consensus_api::{Failure, GroupId, Time};
+use consensus_api::{GroupId, NodeId, Time};
 use futures::future::OptionFuture;
 use node::{Choice, GroupBuilder, Host};
 
 use crate::context::HostContext;
 use crate::error::Error;
 use crate::map::Map;
-use crate::map::change::Change;
-use crate::map::layout::Layout;
-use crate::map::placement::{Placement, Stage};
+use crate::map::placement::Stage;
 use crate::mutation::mutated;
 use crate::partition::Partition;
-use crate::rpc::message::Incarnation;
 use crate::shard::Shard;
 use crate::shard::factory::Factory;
-use crate::timer::sleep;
 
 /// A function that applies the user's options to a group before the group starts.
 pub(crate) type Configure<M, D, E> =
     Box<dyn Fn(GroupBuilder<M, D, E>) -> GroupBuilder<M, D, E> + Send + Sync>;
 
+/// The way in which a replica starts.
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Start {
+    /// The replica bootstraps its group with these initial members, unless its log has a membership.
+    Bootstrap(Vec<NodeId>),
+    /// The replica continues with its log, or waits to be added.
+    Join,
+    /// The replica of a frozen group has no contact with other replicas, and applies its whole log.
+    Detached,
+}
+
 /// The task that keeps this host's set of replicas equal to the map's assignment.
 pub(crate) struct ReplicaManager<S: Partition, D, E> {
-    pub(crate) context: Arc<HostContext<S>>,
-    pub(crate) host: Host<D, E>,
-    pub(crate) factory: Factory<S>,
-    pub(crate) configure_shard: Configure<Shard<S>, D, E>,
-    /// The groups whose start or removal has failed and was logged.
-    pub(crate) failing: BTreeSet<GroupId>,
+    context: Arc<HostContext<S>>,
+    host: Host<D, E>,
+    factory: Factory<S>,
+    configure_shard: Configure<Shard<S>, D, E>,
+    /// The groups whose replicas were started as [`Start::Detached`].
+    detached: BTreeSet<GroupId>,
+    /// The groups whose start or removal has failed with the last map, and the causes.
+    failing: BTreeMap<GroupId, String>,
 }
 
 impl<S: Partition, D: 'static, E: Choice + 'static> ReplicaManager<S, D, E> {
+    pub(crate) const fn new(
+        context: Arc<HostContext<S>>,
+        host: Host<D, E>,
+        factory: Factory<S>,
+        configure_shard: Configure<Shard<S>, D, E>,
+    ) -> Self {
+        Self { context, host, factory, configure_shard, detached: BTreeSet::new(), failing: BTreeMap::new() }
+    }
+
     /// Applies each new map until the partitions stop.
-    pub(crate) async fn run(mut self, layout: Option<Layout>) -> Result<(), Error> {
-        self.record_start(layout).await?;
+    pub(crate) async fn run(mut self) -> Result<(), Error> {
         let context = self.context.clone();
         loop {
+            let synced = context.synced_map();
+            let is_synced = synced.is_some();
+            let map = synced.unwrap_or_else(|| context.latest.get());
+            self.apply_map(&map, is_synced).await;
+            if is_synced {
+                context.applied_epoch.store(map.epoch(), Ordering::Release);
+            }
+            context.set_replicas_started(map.epoch(), self.failing.clone());
             let retry_at =
                 if self.failing.is_empty() { Time::MAX } else { context.after(context.config.probe_timeout) };
             context
-                .map_where(retry_at, |map| map.epoch() > context.applied_epoch.load(Ordering::Acquire))
+                .map_where(retry_at, |it| it.epoch() > map.epoch() || context.is_synced() != is_synced)
                 .await?;
-            let map = context.latest.get();
-            self.apply_map(&map).await;
-            context.applied_epoch.store(map.epoch(), Ordering::Release);
         }
     }
 
-    /// Records this start in the map's log. The entry identifies this incarnation of the host. Once it is applied, the local map is current.
-    async fn record_start(&self, layout: Option<Layout>) -> Result<(), Error> {
-        let context = &*self.context;
-        let entry = loop {
-            match context.map_replica.propose_indexed(Change::Started(layout.clone())).await {
-                Ok((entry, outcome)) => break outcome.map(|()| entry)?,
-                Err(consensus_api::Error::Stopped { .. }) => return Err(Error::Stopped),
-                Err(_) => sleep(&*context.clock, context.config.probe_timeout / 4).await,
-            }
-        };
-        if layout.is_some_and(|layout| !layout.fits(&context.latest.get())) {
-            tracing::warn!(
-                "the partitioning scheme of this host differs from the map's; the map's scheme is used"
-            );
-        }
-        context.rpc.set_incarnation(Incarnation(entry.0));
-        context.latest.wake();
-        Ok(())
-    }
-
-    async fn apply_map(&mut self, map: &Map) {
-        let (me, mut failures) = (self.context.id, Vec::new());
+    async fn apply_map(&mut self, map: &Map, is_synced: bool) {
+        let (me, mut failures) = (self.context.id, BTreeMap::new());
         let logs: BTreeSet<GroupId> = self.host.groups().into_iter().collect();
-        for (group, placement) in map.groups().filter(|(group, _)| *group != GroupId::ZERO) {
-            if placement.has_replica_on(me) && self.context.replica(group).is_none() {
-                if mutated("replica-manager/new-group-bootstrapped-again") {
-                    let is_new = placement.stage == Stage::Opening;
-                    OptionFuture::from(is_new.then(|| self.host.remove(group))).await;
+        let mut groups: BTreeSet<GroupId> = logs.iter().copied().chain(self.factory.groups()).collect();
+        groups.extend(map.groups().filter(|(_, it)| it.has_replica_on(me)).map(|(group, _)| group));
+        // A recovery may still need any log.
+        let may_remove =
+            (is_synced || mutated("replica-manager/stale-map-removes-logs")) && !map.is_recovering();
+        let mut unassigned = Vec::new();
+        for group in groups.into_iter().filter(|group| Map::is_partition_id(*group)) {
+            let (start, has_log) = (self.start_of(map, group, is_synced), logs.contains(&group));
+            match start {
+                Some(start) if has_log || is_synced => {
+                    let outcome = self.run_replica(map, group, start, (has_log, is_synced)).await;
+                    failures.extend(outcome.err().map(|cause| (group, cause)));
                 }
-                let started = self.start(group, placement, logs.contains(&group)).await;
-                failures.extend(started.err().map(|error| (group, error.to_string())));
-                // Thousands of starts must not starve the groups that already run.
-                tokio::task::yield_now().await;
+                None if may_remove && map.has_allocated(group) => unassigned.push(group),
+                _ => self.stop(group).await,
             }
         }
-        let is_assigned =
-            |group: GroupId| map.placement(group).is_some_and(|placement| placement.has_replica_on(me));
-        let stored: BTreeSet<GroupId> = logs.into_iter().chain(self.factory.groups()).collect();
-        for group in stored.into_iter().filter(|group| map.has_allocated(*group) && !is_assigned(*group)) {
-            failures.extend(self.remove(group).await.err().map(|error| (group, error.to_string())));
+        for group in unassigned {
+            failures.extend(self.remove(group).await.err().map(|cause| (group, cause)));
         }
-        for (group, cause) in failures.iter().filter(|(group, _)| !self.failing.contains(group)) {
+        for (group, cause) in failures.iter().filter(|(group, _)| !self.failing.contains_key(group)) {
             tracing::error!(
                 "the replica of group {group} cannot be started or removed, which is retried: {cause}"
             );
         }
-        self.failing = failures.into_iter().map(|(group, _)| group).collect();
+        self.failing = failures;
+    }
+
+    /// Returns how this host's replica of `group` starts, or `None` if it must not run.
+    fn start_of(&self, map: &Map, group: GroupId, is_synced: bool) -> Option<Start> {
+        let me = self.context.id;
+        let Some(placement) = map.placement(group) else {
+            // A stale map lacks the newest groups. A group that a map has abandoned never returns.
+            return (!is_synced && !map.has_allocated(group)).then_some(Start::Join);
+        };
+        match placement.stage {
+            Stage::Frozen if !placement.survivors().any(|host| host == me) => None,
+            Stage::Frozen if mutated("replica-manager/survivor-without-its-tail") => Some(Start::Join),
+            Stage::Frozen => Some(Start::Detached),
+            _ if !is_synced && !mutated("replica-manager/stale-map-removes-logs") => Some(Start::Join),
+            // After the bootstrap, each initial member's log holds the membership. A replica without a log must never bootstrap the group again.
+            Stage::Bootstrapping if is_synced && placement.is_settled_on(me) => {
+                Some(Start::Bootstrap(placement.initial_members()))
+            }
+            _ => placement.has_replica_on(me).then_some(Start::Join),
+        }
+    }
+
+    /// Starts the replica of `group`, unless it runs.
+    async fn run_replica(
+        &mut self,
+        map: &Map,
+        group: GroupId,
+        start: Start,
+        (has_log, is_synced): (bool, bool),
+    ) -> Result<(), String> {
+        if start == Start::Detached && !self.detached.contains(&group) {
+            self.stop(group).await;
+        }
+        if self.context.replica(group).is_some() {
+            return Ok(());
+        }
+        if mutated("replica-manager/new-group-bootstrapped-again") {
+            let is_new = map.stage(group) != Some(Stage::Serving) && group != Map::FIRST_GROUP;
+            OptionFuture::from(is_new.then(|| self.host.remove(group))).await;
+        }
+        // A replica that joins with an empty log could not bootstrap its group afterwards.
+        if !is_synced && start == Start::Join && !self.host.has_entries(group).map_err(|it| it.to_string())? {
+            return Ok(());
+        }
+        let shard =
+            self.factory.open(&self.context.map_replica(), group, has_log).await.map_err(|it| it.0)?;
+        let initial_members = if let Start::Bootstrap(members) = &start { &members[..] } else { &[] };
+        let builder = (self.configure_shard)(self.host.group(group, initial_members.iter().copied(), shard));
+        let replica = match start {
+            Start::Bootstrap(_) => builder.start(),
+            Start::Join => builder.join().start(),
+            Start::Detached => builder.unsafe_detach().start(),
+        };
+        self.context.replicas_mut().insert(group, replica.map_err(|it| it.to_string())?.of_any_engine());
+        self.detached.extend((start == Start::Detached).then_some(group));
+        // Thousands of starts must not starve the groups that already run.
+        tokio::task::yield_now().await;
+        Ok(())
+    }
+
+    /// Stops the replica of `group` if it runs, and keeps its log.
+    async fn stop(&mut self, group: GroupId) {
+        self.detached.remove(&group);
+        let Some(replica) = self.context.replicas_mut().remove(&group) else { return };
+        // A graceful shutdown would wait for proposals that can no longer commit.
+        replica.fail("the map has frozen or replaced its group".to_owned());
+        replica.shutdown().await;
     }
 
     /// Removes the log, and then the directory of a state on disk. A log without its database could not start again.
-    async fn remove(&self, group: GroupId) -> Result<(), Failure> {
+    async fn remove(&mut self, group: GroupId) -> Result<(), String> {
+        self.detached.remove(&group);
         let replica = self.context.replicas_mut().remove(&group);
-        self.host.remove(group).await.map_err(|error| Failure(error.to_string()))?;
+        self.host.remove(group).await.map_err(|error| error.to_string())?;
         drop(replica);
-        self.factory.remove(&self.context.map_replica, group).await
-    }
-
-    async fn start(&self, group: GroupId, placement: &Placement, has_log: bool) -> Result<(), Failure> {
-        let shard = self.factory.open(&self.context.map_replica, group, has_log).await?;
-        let builder = self.host.group(group, placement.initial_members(), shard);
-        let builder = (self.configure_shard)(builder);
-        // After the bootstrap, each initial member's log holds the membership. A replica without a log must never bootstrap the group again.
-        let bootstraps = placement.stage == Stage::Bootstrapping && placement.is_settled_on(self.context.id);
-        let replica = if bootstraps { builder.start() } else { builder.join().start() };
-        let replica = replica.map_err(|error| Failure(error.to_string()))?;
-        self.context.replicas_mut().insert(group, replica.of_any_engine());
-        Ok(())
+        self.factory.remove(&self.context.map_replica(), group).await.map_err(|failure| failure.0)
     }
 }

@@ -19,6 +19,8 @@ use crate::map::Map;
 use crate::mutation::mutated;
 use crate::partition::Partition;
 use crate::planner::procedures::{ChooseSplitKey, TakeLeadership};
+use crate::reconciler::readmission::LostLogs;
+use crate::recovery::procedures::{BootstrapMap, CopyKeys, DescribeReplicas, FindResponding};
 use crate::report::sample::Sample;
 use crate::router::Router;
 use crate::rpc::Response;
@@ -36,7 +38,7 @@ struct Call {
     from: NodeId,
     id: CallId,
     kind: Kind,
-    /// The incarnation of this host.
+    /// The token of the caller's record in the `DedupTable`.
     incarnation: Incarnation,
 }
 
@@ -56,7 +58,8 @@ pub(crate) struct Server<S: Partition> {
 
 impl<S: Partition> Server<S> {
     pub(crate) fn new(router: Arc<Router<S>>) -> Self {
-        let (dedup, procedures, running) = Default::default();
+        let (procedures, running) = Default::default();
+        let dedup = DedupTable::new(router.context.rpc.incarnation());
         Self { context: router.context.clone(), router, dedup, procedures, running, running_bytes: 0 }
     }
 
@@ -76,13 +79,14 @@ impl<S: Partition> Server<S> {
     }
 
     fn handle_event(&mut self, arrival: TransportEvent) {
-        let (TransportEvent::Frame { from, frame }, Some(incarnation)) =
-            (arrival, self.context.rpc.incarnation())
-        else {
-            return;
+        let (from, frame) = match arrival {
+            TransportEvent::Frame { from, frame } => (from, frame),
+            TransportEvent::Connected(host) => return self.context.add_new_connection(host),
+            _ => return,
         };
         match Head::of(&frame) {
             Some(Head::Call { id, floor, kind }) => {
+                let incarnation = self.dedup.token(from, id.incarnation);
                 self.serve(Call { from, id, kind, incarnation }, floor, frame.body);
             }
             Some(Head::Response { id, incarnation, leader, outcome }) => {
@@ -126,6 +130,11 @@ impl<S: Partition> Server<S> {
     /// Starts the procedure with the id `id`. This match is the registry of all procedures.
     fn start_procedure(&mut self, call: Call, id: u16, body: Bytes) {
         match id {
+            <FindResponding as Procedure<S>>::ID => self.start::<FindResponding>(call, body),
+            <DescribeReplicas as Procedure<S>>::ID => self.start::<DescribeReplicas>(call, body),
+            <BootstrapMap as Procedure<S>>::ID => self.start::<BootstrapMap>(call, body),
+            <CopyKeys as Procedure<S>>::ID => self.start::<CopyKeys>(call, body),
+            <LostLogs as Procedure<S>>::ID => self.start::<LostLogs>(call, body),
             <Sample as Procedure<S>>::ID => self.start::<Sample>(call, body),
             <TakeLeadership as Procedure<S>>::ID => self.start::<TakeLeadership>(call, body),
             <ChooseSplitKey as Procedure<S>>::ID => self.start::<ChooseSplitKey>(call, body),
@@ -155,6 +164,9 @@ impl<S: Partition> Server<S> {
     }
 
     fn start_request<R: Request<S>>(&mut self, call: Call, group: GroupId, body: Bytes) {
+        if !self.context.is_admitted() {
+            return self.respond(call, Err(self.context.not_admitted()));
+        }
         let (context, body_bytes) = (self.context.clone(), body.len());
         let outcome = async move {
             let request = R::decode(body).map_err(Error::unreadable)?;

@@ -49,7 +49,7 @@ impl<S: Partition> Partitions<S> {
     /// Returns this host's current replica of the map, for the status page.
     #[doc(hidden)]
     pub fn map_replica(&self) -> Node<impl StateMachine + use<S>> {
-        self.context().map_replica.clone()
+        self.context().map_replica()
     }
 }
 

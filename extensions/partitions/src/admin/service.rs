@@ -49,7 +49,7 @@ pub(super) async fn execute<S: Partition>(
         AdminRequest::CurrentMap => encode(partitions.current_map().await.map(|map| (*map).clone())),
         AdminRequest::Plan => encode(partitions.plan().await),
         AdminRequest::Describe => encode(Ok(Description {
-            cluster: router.context.map_replica.cluster().to_string(),
+            cluster: router.context.map_replica().cluster().to_string(),
             service: type_name::<S>().to_owned(),
             is_table: S::IS_TABLE,
             now_ms: router.context.clock.wall().0,

@@ -23,7 +23,9 @@ impl<S: Partition> Partitions<S> {
     /// # Errors
     /// [`Error::Unfinished`] after [`change_deadline`](crate::PartitionsConfig#structfield.change_deadline).
     pub async fn ready(&self) -> Result<(), Error> {
-        self.wait_until("the partitions are not bootstrapped yet", Map::is_ready).await
+        let is_ready =
+            |map: &Map| self.context().is_admitted() && self.context().is_synced() && map.is_ready();
+        self.wait_until("the partitions are not bootstrapped yet, or the map has no leader", is_ready).await
     }
 
     /// Waits until no split or move is in progress.
@@ -90,11 +92,13 @@ impl<S: Partition> Partitions<S> {
     pub async fn add_host(&self, host: impl Into<NodeId>, address: impl AsRef<str>) -> Result<(), Error> {
         let address = self.context().rpc.check_address(address.as_ref())?;
         // The addresses of the initial hosts are not in the map, but in the membership of the map's group.
-        let (host, members) = (host.into(), self.context().map_replica.status().membership);
+        let (host, members) = (host.into(), self.context().map_replica().status().membership);
         if let Some(other) =
             members.members().find(|other| *other != host && members.address(*other) == Some(&address))
         {
-            return Err(Error::refused(format!("host {other} is at {address}; remove host {other} first")));
+            return Err(Error::refused(format!(
+                "host {other} is at {address}; if it is lost, use `replace_host`"
+            )));
         }
         self.change(Change::AddHost { host, address }).await
     }
@@ -141,19 +145,23 @@ impl<S: Partition> Partitions<S> {
         }
     }
 
-    async fn run_moves(&self, moves: &[Move]) -> Result<(), Error> {
+    pub(super) async fn run_moves(&self, moves: &[Move]) -> Result<(), Error> {
         self.change(Change::Move(moves.to_vec())).await?;
         let has_settled =
             |map: &Map| moves.iter().all(|step| map.placement(step.group).is_none_or(Placement::is_settled));
         self.wait_until("a move is not complete", has_settled).await
     }
 
-    async fn change(&self, change: Change) -> Result<(), Error> {
+    pub(super) async fn change(&self, change: Change) -> Result<(), Error> {
         self.known_map().await?;
         self.context().change(change).await
     }
 
-    async fn wait_until(&self, timeout_reason: &str, holds: impl Fn(&Map) -> bool) -> Result<(), Error> {
+    pub(super) async fn wait_until(
+        &self,
+        timeout_reason: &str,
+        holds: impl Fn(&Map) -> bool,
+    ) -> Result<(), Error> {
         let context = self.context();
         match context.map_where(context.after(context.config.change_deadline), holds).await {
             Ok(Some(_)) => Ok(()),

@@ -2,6 +2,8 @@
 
 mod administration;
 mod balancing;
+mod recovery;
+mod replacement;
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::{fmt, io, mem};
@@ -182,7 +184,7 @@ impl<S: Partition> Partitions<S> {
         context.rpc.close();
         let replicas = mem::take(&mut *context.replicas_mut());
         join_all(replicas.values().map(Node::shutdown)).await;
-        context.map_replica.shutdown().await;
+        context.map_replica().shutdown().await;
     }
 
     async fn route_query(

@@ -11,11 +11,12 @@ use crate::key::Key;
 use crate::map::layout::Layout;
 use crate::map::placement::{Placement, Stage};
 use crate::map::plan::Move;
+use crate::map::recovery::RecoveryStep;
 use crate::map::{HostEntry, Map, MapEntry, Split};
 use crate::mutation::mutated;
 
 /// Maximum number of group ids that the map allocates. Higher ids belong to the host.
-const ALLOCATED_GROUPS_MAX: u32 = 1 << 31;
+pub(super) const ALLOCATED_GROUPS_MAX: u32 = 1 << 31;
 
 /// A command of the map. Add new variants at the end: logs store the variant indexes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -51,6 +52,7 @@ pub(crate) enum Change {
         group: GroupId,
         epoch: u64,
     },
+    Recovery(RecoveryStep),
 }
 
 impl Change {
@@ -67,6 +69,7 @@ impl Change {
             | Self::Bootstrapped(_)
             | Self::Opened(_)
             | Self::Settled { .. } => 0,
+            Self::Recovery(_) => 1,
         }
     }
 }
@@ -80,6 +83,11 @@ impl Map {
             Change::Started(Some(layout)) if self.partitions.is_empty() => self.initialize(&layout)?,
             Change::Started(_) => false,
             _ if self.partitions.is_empty() => return Err(Error::unavailable("there is no map yet")),
+            Change::Move(_) | Change::Split { .. } if self.is_recovering() => {
+                return Err(Error::unavailable(
+                    "a recovery is in progress; if it was interrupted, run it again",
+                ));
+            }
             Change::AddHost { host, address } => self.add_host(host, address)?,
             Change::Drain(host) => self.drain(host)?,
             Change::RemoveHost(host) => self.remove_host(host)?,
@@ -89,6 +97,7 @@ impl Map {
             Change::Bootstrapped(group) => self.advance(group, Stage::Bootstrapping, Stage::Opening),
             Change::Opened(group) => self.mark_opened(group),
             Change::Settled { group, epoch } => self.mark_settled(group, epoch),
+            Change::Recovery(step) => self.apply_recovery(step)?,
         };
         self.epoch += u64::from(has_changed);
         Ok(())
@@ -113,13 +122,23 @@ impl Map {
         if !placement.is_majority(initial_members) {
             return Err(Error::unavailable("no majority of the partition's hosts answers"));
         }
-        if self.numbered >= ALLOCATED_GROUPS_MAX {
+        self.check_group_ids(1)?;
+        Ok(self.insert_group(placement))
+    }
+
+    /// Checks that `count` more group ids are available.
+    pub(super) fn check_group_ids(&self, count: usize) -> Result<(), Error> {
+        if count > ALLOCATED_GROUPS_MAX.saturating_sub(self.numbered) as usize {
             return Err(Error::refused("all group numbers are used up"));
         }
+        Ok(())
+    }
+
+    pub(super) fn insert_group(&mut self, placement: Placement) -> GroupId {
         let group = GroupId(Self::FIRST_GROUP.0 + self.numbered);
         self.numbered += 1;
         self.groups.insert(group, placement);
-        Ok(group)
+        group
     }
 
     fn add_host(&mut self, host: NodeId, address: String) -> Outcome {
@@ -138,7 +157,9 @@ impl Map {
         }
         if let Some(other) = self.hosts().find(|other| !address.is_empty() && self.address(*other) == address)
         {
-            return Err(Error::refused(format!("host {other} is at {address}; remove host {other} first")));
+            return Err(Error::refused(format!(
+                "host {other} is at {address}; if it is lost, use `replace_host`"
+            )));
         }
         self.hosts.insert(host, HostEntry { address, is_draining: false });
         Ok(true)
@@ -164,8 +185,11 @@ impl Map {
     fn check_enough_hosts_without(&self, host: NodeId) -> Result<(), Error> {
         let needed = self.groups.values().map(|group| group.hosts().len()).max().unwrap_or_default();
         let left = self.active_hosts().filter(|other| *other != host).count();
-        let too_few =
-            || format!("without host {host}, {left} hosts are left for {needed} copies; add a host first");
+        let too_few = || {
+            format!(
+                "without host {host}, {left} hosts are left for {needed} copies; add a host first, or use `replace_host`"
+            )
+        };
         if left < needed { Err(Error::refused(too_few())) } else { Ok(()) }
     }
 
@@ -234,7 +258,7 @@ impl Map {
         Ok(true)
     }
 
-    fn advance(&mut self, group: GroupId, from: Stage, to: Stage) -> bool {
+    pub(super) fn advance(&mut self, group: GroupId, from: Stage, to: Stage) -> bool {
         let placement = self.groups.get_mut(&group).filter(|placement| placement.stage == from);
         placement.map(|placement| placement.stage = to).is_some()
     }
@@ -260,7 +284,9 @@ impl Map {
 
     fn mark_settled(&mut self, group: GroupId, epoch: u64) -> bool {
         let awaits_report = |placement: &&mut Placement| {
-            placement.epoch == epoch && placement.stage != Stage::Bootstrapping && !placement.is_settled()
+            placement.epoch == epoch
+                && !matches!(placement.stage, Stage::Bootstrapping | Stage::Frozen)
+                && !placement.is_settled()
         };
         self.groups.get_mut(&group).filter(awaits_report).map(Placement::settle).is_some()
     }

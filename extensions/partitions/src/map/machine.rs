@@ -15,6 +15,12 @@ use crate::map::change::Change;
 /// The version of the map's state machine in this program. Every host is a member of group 0, so the agreed version holds for the whole cluster.
 pub(crate) const VERSION: u32 = 1;
 
+#[cfg(test)]
+thread_local! {
+    /// Whether the hosts that start on this thread report the version of release 0.1.1.
+    pub(crate) static RUNS_RELEASE: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+}
+
 /// The newest map that a host has seen. Not a `watch` channel, because that wakes waiters in an order that a simulation cannot reproduce.
 #[derive(Default)]
 pub(crate) struct LatestMap {
@@ -67,8 +73,13 @@ pub(crate) struct MapMachine {
 }
 
 impl MapMachine {
-    pub(crate) fn new(latest: Arc<LatestMap>) -> Self {
-        Self { map: Arc::default(), latest }
+    pub(crate) const fn new(map: Arc<Map>, latest: Arc<LatestMap>) -> Self {
+        Self { map, latest }
+    }
+
+    /// Returns the epoch of the map in this replica. A map from another host may be newer.
+    pub(crate) fn epoch(&self) -> u64 {
+        self.map.epoch()
     }
 }
 
@@ -113,6 +124,10 @@ impl StateMachine for MapMachine {
     }
 
     fn machine_version(&self) -> u32 {
+        #[cfg(test)]
+        if RUNS_RELEASE.get() {
+            return 0;
+        }
         VERSION
     }
 

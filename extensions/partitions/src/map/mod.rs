@@ -5,6 +5,7 @@ pub(crate) mod layout;
 pub(crate) mod machine;
 pub(crate) mod placement;
 pub(crate) mod plan;
+pub(crate) mod recovery;
 #[cfg(test)]
 mod tests;
 
@@ -130,6 +131,10 @@ impl Map {
         self.groups.iter().map(|(group, placement)| (*group, placement))
     }
 
+    pub(crate) fn has_host(&self, host: NodeId) -> bool {
+        self.hosts.contains_key(&host)
+    }
+
     pub(crate) fn stage(&self, group: GroupId) -> Option<Stage> {
         self.placement(group).map(|placement| placement.stage)
     }
@@ -141,6 +146,11 @@ impl Map {
     /// Returns true if the map has allocated this group id, even if it has since abandoned the group.
     pub(crate) fn has_allocated(&self, group: GroupId) -> bool {
         group.0.checked_sub(Self::FIRST_GROUP.0).is_some_and(|number| number < self.numbered)
+    }
+
+    /// Returns true if a map may allocate this group id.
+    pub(crate) fn is_partition_id(group: GroupId) -> bool {
+        group.0.checked_sub(Self::FIRST_GROUP.0).is_some_and(|number| number < change::ALLOCATED_GROUPS_MAX)
     }
 
     pub(crate) fn partition_in(&self, group: GroupId) -> Option<&MapEntry> {

@@ -5,7 +5,8 @@ use std::fmt;
 use consensus_api::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// The lifecycle stage of a group. It only moves forward.
+/// The lifecycle stage of a group. The stage of a partition only moves forward. Add new variants at the end: snapshots store the variant
+/// indexes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Stage {
     /// The initial members are bootstrapping the group. It holds no data, so it may still be replaced by another group.
@@ -15,6 +16,10 @@ pub(crate) enum Stage {
     Opening,
     /// The group serves its keys.
     Serving,
+    /// The group has lost its quorum. Its surviving replicas have no contact with each other, and are the sources of new groups.
+    Frozen,
+    /// The stage of group 0 during an unsafe recovery.
+    Recovering,
 }
 
 /// The hosts of one group's replicas: the target hosts, and the hosts that are still joining or leaving.
@@ -94,6 +99,28 @@ impl Placement {
         self.epoch = epoch;
     }
 
+    /// Adds those of `hosts` that have no replica in this placement as leaving, so that they keep their logs until the group has removed them.
+    pub(super) fn add_leaving(&mut self, hosts: &[NodeId], epoch: u64) {
+        let unlisted: Vec<NodeId> =
+            hosts.iter().copied().filter(|host| !self.has_replica_on(*host)).collect();
+        self.leaving.extend(unlisted);
+        self.leaving.sort_unstable();
+        self.epoch = epoch;
+    }
+
+    /// Freezes the group. The hosts without a surviving replica count as joining, and further survivors as leaving.
+    pub(super) fn freeze(&mut self, survivors: &[NodeId], epoch: u64) {
+        self.stage = Stage::Frozen;
+        self.joining = self.hosts.iter().copied().filter(|host| !survivors.contains(host)).collect();
+        self.leaving.clear();
+        self.add_leaving(survivors, epoch);
+    }
+
+    /// Returns the hosts that have a replica of a frozen group.
+    pub(crate) fn survivors(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.replicas().filter(|host| !self.joining.contains(host))
+    }
+
     pub(super) fn settle(&mut self) {
         self.joining.clear();
         self.leaving.clear();
@@ -104,7 +131,8 @@ impl fmt::Display for Placement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names = |hosts: &[NodeId]| hosts.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
         write!(f, "on {}", names(&self.hosts))?;
-        for (hosts, what) in [(&self.joining, "joining"), (&self.leaving, "leaving")] {
+        let words = if self.stage == Stage::Frozen { ["lost", "also"] } else { ["joining", "leaving"] };
+        for (hosts, what) in [&self.joining, &self.leaving].into_iter().zip(words) {
             if !hosts.is_empty() {
                 write!(f, " ({what}: {})", names(hosts))?;
             }
@@ -113,6 +141,8 @@ impl fmt::Display for Placement {
             Stage::Bootstrapping => f.write_str(" (bootstrapping)"),
             Stage::Opening => f.write_str(" (being given its keys)"),
             Stage::Serving => Ok(()),
+            Stage::Frozen => f.write_str(" (frozen)"),
+            Stage::Recovering => f.write_str(" (a recovery is in progress)"),
         }
     }
 }

@@ -61,7 +61,9 @@ impl Driver {
         self.history.observe(&report);
         let problems = Some(report.problems()).filter(|problems| !problems.is_empty());
         self.health_check = problems.map(|problems| {
-            context.map_replica.add_health_check(move |findings| findings.conditions.extend(problems.clone()))
+            context
+                .map_replica()
+                .add_health_check(move |findings| findings.conditions.extend(problems.clone()))
         });
         let Decisions { mut actions, waits, .. } = decide(&map, &report, &self.history, config);
         self.status.waits = waits.iter().map(ToString::to_string).collect();

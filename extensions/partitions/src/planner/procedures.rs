@@ -25,7 +25,7 @@ impl<S: Partition> Procedure<S> for TakeLeadership {
             return Ok(());
         }
         if group == GroupId::ZERO {
-            return Ok(context.map_replica.transfer_leadership(Some(context.id)).await?);
+            return Ok(context.map_replica().transfer_leadership(Some(context.id)).await?);
         }
         let replica = context.replica(group).ok_or_else(|| no_replica(context.id, group))?;
         Ok(replica.transfer_leadership(Some(context.id)).await?)

@@ -68,7 +68,8 @@ async fn check_hosts_reachable<S: Partition>(
 /// Makes an initial partition serve its span, and reports that to the map.
 pub(super) async fn open<S: Partition>(context: &HostContext<S>, group: GroupId) -> Result<(), Error> {
     let map = context.latest.get();
-    let partition = map.partition_in(group).filter(|_| map.stage(group) == Some(Stage::Opening));
+    let partition =
+        map.partition_in(group).filter(|_| map.stage(group) == Some(Stage::Opening) && !map.is_recovering());
     let Some(partition) = partition else { return Ok(()) };
     take_step(context, group, Step::Open(partition.span.clone())).await?;
     context.change(Change::Opened(group)).await

@@ -8,6 +8,7 @@ use crate::context::HostContext;
 use crate::error::Error;
 use crate::map::Map;
 use crate::map::change::Change;
+use crate::map::machine::VERSION;
 use crate::map::placement::Placement;
 use crate::mutation::mutated;
 use crate::partition::Partition;
@@ -52,6 +53,14 @@ pub(super) async fn reconcile<S: Partition, M: StateMachine>(
     while context.leads(group) {
         let map = context.current_map().await?;
         let members = replica.members().await?;
+        // A new generation of the map must agree on its version before lost hosts become members, because they would block the agreement.
+        if group == GroupId::ZERO
+            && map.generation() > 0
+            && members.members().count() == 1
+            && replica.upgrade().agreed.machine < VERSION
+        {
+            return Err(Error::unavailable("the recovered map has not agreed on its version yet"));
+        }
         if members.is_joint() {
             return Err(Error::unavailable("a membership change is in progress"));
         }
@@ -90,16 +99,20 @@ async fn member_with_lost_log<S: Partition>(
     members: &Membership,
     refusals: &[StoreRefusal],
 ) -> Option<NodeId> {
-    for refusal in refusals.iter().filter(|refusal| members.store(refusal.node) == Some(refusal.known)) {
-        let presence = context.presence_at(refusal.node, group).await;
-        if presence.is_some_and(|presence| presence.lacks_log == Some(refusal.known.0)) {
-            return Some(refusal.node);
+    let refused = refusals.iter().filter(|refusal| members.store(refusal.node) == Some(refusal.known));
+    for host in refused.map(|refusal| refusal.node).chain(context.take_lost_logs(group)) {
+        let (Some(store), Some(presence)) = (members.store(host), context.presence_at(host, group).await)
+        else {
+            continue;
+        };
+        if presence.lacks_log == Some(store.0) {
+            return Some(host);
         }
     }
     None
 }
 
-/// Returns the first step whose host is ready. A new host serves no calls before it has the map, so it is added to group 0 without a probe.
+/// Returns the first step whose host is ready. A host cannot be reached before group 0 has its address, so it is added there without a probe.
 async fn first_possible<S: Partition>(
     context: &HostContext<S>,
     map: &Map,

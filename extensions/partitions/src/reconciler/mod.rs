@@ -5,6 +5,7 @@
 
 mod bootstrap;
 mod members;
+pub(crate) mod readmission;
 pub(crate) mod split;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -80,13 +81,15 @@ impl Job {
         for (group, placement) in map.groups() {
             if placement.stage == Stage::Bootstrapping {
                 jobs.extend([Self::Bootstrap(group), Self::Rebootstrap(group)]);
-            } else if !placement.is_settled() {
+            } else if placement.stage != Stage::Frozen && !placement.is_settled() {
                 jobs.insert(Self::Members(group));
             }
         }
         let is_opening = |group| map.stage(group) == Some(Stage::Opening);
         for partition in map.partitions() {
-            jobs.extend(is_opening(partition.group).then_some(Self::Open(partition.group)));
+            // During a recovery, the partition may have to open with the keys of a survivor.
+            let opens = is_opening(partition.group) && !map.is_recovering();
+            jobs.extend(opens.then_some(Self::Open(partition.group)));
             let splits = partition.split.as_ref().is_some_and(|split| is_opening(split.group));
             jobs.extend(splits.then_some(Self::Split(partition.group)));
         }
@@ -101,7 +104,7 @@ impl Job {
             Self::Open(group) => bootstrap::open(context, group).await,
             Self::Split(group) => split::run(&router, group).await,
             Self::Members(GroupId::ZERO) => {
-                members::reconcile(context, GroupId::ZERO, &context.map_replica).await
+                members::reconcile(context, GroupId::ZERO, &context.map_replica()).await
             }
             Self::Members(group) => {
                 let replica =
@@ -160,10 +163,12 @@ impl<S: Partition> Reconciler<S> {
             } else {
                 context.after(context.config.probe_timeout / 8)
             };
-            let newer = context.map_where(poll_at, |newer| newer.epoch() > map.epoch());
+            let newer = context
+                .map_where(poll_at, |newer| newer.epoch() > map.epoch() || context.has_new_lost_logs());
             let ended = unless(self.collect_finished_jobs(), newer).await.transpose()?.is_none();
             let latest = context.latest.get();
             is_outdated = ended
+                || context.has_new_lost_logs()
                 || latest.epoch() > map.epoch()
                 || self.pending_jobs.contains_key(&Job::Members(GroupId::ZERO));
             map = latest;
@@ -174,12 +179,14 @@ impl<S: Partition> Reconciler<S> {
     fn refresh_jobs(&mut self, map: &Map, is_audit: bool) {
         let context = &*self.router.context;
         let mut jobs = Job::all_in(map);
+        let is_bootstrapped = |group: &GroupId| map.stage(*group) != Some(Stage::Bootstrapping);
+        jobs.extend(context.groups_with_lost_logs().into_iter().filter(is_bootstrapped).map(Job::Members));
         let is_suspect = |group: GroupId| is_audit || self.pending_jobs.contains_key(&Job::Members(group));
         for (group, placement) in
             map.groups().filter(|(_, placement)| placement.stage != Stage::Bootstrapping)
         {
             let status = match group {
-                GroupId::ZERO => Some(context.map_replica.status()),
+                GroupId::ZERO => Some(context.map_replica().status()),
                 _ if placement.is_settled() && is_suspect(group) && context.leads(group) => {
                     context.replica(group).map(|replica| replica.status())
                 }

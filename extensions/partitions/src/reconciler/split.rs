@@ -58,7 +58,6 @@ pub(super) async fn run<S: Partition>(router: &Router<S>, group: GroupId) -> Res
 }
 
 /// Opens the bootstrapped group `to` with the keys `span` of a local replica whose state no longer changes. Does nothing if `to` is open.
-#[allow(dead_code, reason = "the recovery is not written yet")]
 pub(crate) async fn copy_to<S: Partition>(
     router: &Router<S>,
     source: &Node<Shard<S>>,

@@ -37,12 +37,12 @@ impl<S: Partition> Service<S> {
     }
 
     fn payload_bytes_max(&self) -> usize {
-        self.partitions.context().map_replica.command_bytes_max().max(PAYLOAD_BYTES_MIN)
+        self.partitions.context().map_replica().command_bytes_max().max(PAYLOAD_BYTES_MIN)
     }
 
     fn check_cluster(&self, expected: Option<ClusterId>) -> Result<(), Error> {
         let context = self.partitions.context();
-        match (expected, context.map_replica.cluster_id()) {
+        match (expected, context.map_replica().cluster_id()) {
             (Some(expected), Some(own)) if expected != own => Err(Error::unavailable(format!(
                 "host {} belongs to the cluster {own}, and this client has connected to {expected}; check the addresses, or connect again",
                 context.id
@@ -92,7 +92,7 @@ impl<S: Partition> Service<S> {
         let map = context.known_map(context.clock.now()).await?;
         Ok(Description {
             host: context.id,
-            cluster: context.map_replica.cluster_id(),
+            cluster: context.map_replica().cluster_id(),
             wall: context.clock.wall(),
             role: granted.into(),
             payload_bytes_max: self.payload_bytes_max(),
@@ -106,7 +106,7 @@ impl<S: Partition> Service<S> {
         let context = self.partitions.context();
         let mut cached = self.addresses.lock().await;
         if context.clock.now() >= cached.1 {
-            let members = context.map_replica.health().await.members.into_iter();
+            let members = context.map_replica().health().await.members.into_iter();
             let addresses = members.filter_map(|member| Some((member.node, member.client_address?)));
             *cached = (addresses.collect(), context.after(ADDRESSES_MAX_AGE));
         }

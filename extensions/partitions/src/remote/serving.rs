@@ -67,7 +67,7 @@ impl<S: Partition> Partitions<S> {
         policy: Option<Box<dyn ClientPolicy<S>>>,
     ) -> Result<(), Error> {
         let ((cluster, host), own_cluster) =
-            (listener.member(), self.context().map_replica.cluster().clone());
+            (listener.member(), self.context().map_replica().cluster().clone());
         if (cluster, host) != (&own_cluster, self.id()) {
             return Err(Error::refused(format!(
                 "the listener belongs to host {host} of {cluster}, not to host {} of {own_cluster}; open a listener on this host",
@@ -75,9 +75,8 @@ impl<S: Partition> Partitions<S> {
             )));
         }
         let (map, shards) = (self.clone(), self.clone());
-        listener.add_managed_groups(move |group| {
-            (group == GroupId::ZERO).then(|| map.context().map_replica.clone())
-        });
+        listener
+            .add_managed_groups(move |group| (group == GroupId::ZERO).then(|| map.context().map_replica()));
         listener.add_managed_groups(move |group| shards.context().replica(group));
         listener.add_extension(AdminService(self.clone()));
         listener.add_extension(Service::new(self.clone(), policy));

@@ -32,7 +32,7 @@ pub(crate) async fn collect<S: Partition>(
     // The map is read last, so that a slow host does not make it stale.
     let map = context.latest.get();
     let mut report = assemble(context.id, &map, &responses);
-    let (members, mut zones) = (context.map_replica.status().membership, context.statistics.zones());
+    let (members, mut zones) = (context.map_replica().status().membership, context.statistics.zones());
     for host in &mut report.hosts {
         if host.address.is_empty() {
             members.address(host.id).unwrap_or_default().clone_into(&mut host.address);

@@ -128,9 +128,9 @@ impl<S: Partition> Procedure<S> for Sample {
         read_states(context, &replicas, &mut samples, self.with_sizes).await;
         let mut page = Page { period, replicas: samples, next, ..Page::default() };
         if self.first == GroupId::ZERO {
-            page.replicas.insert(0, sample(GroupId::ZERO, context.map_replica.status()));
+            page.replicas.insert(0, sample(GroupId::ZERO, context.map_replica().status()));
             page.zone = context.statistics.zones().get(&context.id).cloned();
-            page.leader_rank = context.statistics.leader_rank(context.map_replica.engine_priority());
+            page.leader_rank = context.statistics.leader_rank(context.map_replica().engine_priority());
             page.planner = context.statistics.planner().clone().filter(|_| context.leads(GroupId::ZERO));
         }
         page.shrink_to(context.rpc.frame_bytes_max().saturating_sub(HEADER_BYTES));

@@ -16,15 +16,23 @@ pub(super) const CALLS_MAX: usize = 1 << 16;
 /// Maximum bytes of responses cached for one caller.
 pub(super) const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
+/// Number of incarnations of one host that have a record. A late frame of an earlier incarnation must not evict the current incarnation.
+const INCARNATIONS_MAX: usize = 2;
+
 /// The received commands of each calling host, with their cached responses.
-#[derive(Default)]
+///
+/// Each incarnation of a caller has a record with a unique *token*, which every response carries. A command must name the token, so no
+/// command executes again after its record is lost by an eviction or a restart.
 pub(crate) struct DedupTable {
-    callers: BTreeMap<NodeId, Caller>,
+    /// The records of each host, the most recently used first.
+    callers: BTreeMap<NodeId, Vec<Caller>>,
+    last_token: Incarnation,
 }
 
 #[derive(Default)]
 struct Caller {
     incarnation: Incarnation,
+    token: Incarnation,
     /// Calls with lower numbers are ignored.
     floor: u64,
     /// The admitted calls by number, each with its response if that is cached.
@@ -41,18 +49,37 @@ pub(crate) enum Admission {
 }
 
 impl DedupTable {
-    /// Records a call. Returns [`Admission::New`] at most once for each call.
-    pub(crate) fn admit(&mut self, from: NodeId, id: CallId, floor: u64) -> Admission {
-        let caller = self.callers.entry(from).or_default();
-        if id.incarnation > caller.incarnation {
-            *caller = Caller { incarnation: id.incarnation, ..Caller::default() };
+    /// Returns an empty table, whose tokens follow this random incarnation.
+    pub(crate) const fn new(incarnation: Incarnation) -> Self {
+        Self { callers: BTreeMap::new(), last_token: incarnation }
+    }
+
+    /// Returns the token of a caller's incarnation, and creates its record if there is none.
+    pub(crate) fn token(&mut self, from: NodeId, incarnation: Incarnation) -> Incarnation {
+        let callers = self.callers.entry(from).or_default();
+        if let Some(position) = callers.iter().position(|caller| caller.incarnation == incarnation) {
+            callers[..=position].rotate_right(1);
+        } else {
+            if !mutated("rpc/token-reused") {
+                self.last_token = Incarnation::random(self.last_token.0.wrapping_add(1));
+            }
+            callers.truncate(INCARNATIONS_MAX - 1);
+            callers.insert(0, Caller { incarnation, token: self.last_token, ..Caller::default() });
         }
+        callers[0].token
+    }
+
+    fn caller(&mut self, from: NodeId, incarnation: Incarnation) -> Option<&mut Caller> {
+        self.callers.get_mut(&from)?.iter_mut().find(|caller| caller.incarnation == incarnation)
+    }
+
+    /// Records a call that names the current [`token`](Self::token). Returns [`Admission::New`] at most once for each call.
+    pub(crate) fn admit(&mut self, from: NodeId, id: CallId, floor: u64) -> Admission {
         if mutated("rpc/duplicates-executed") {
             return Admission::New;
         }
-        if id.incarnation < caller.incarnation || id.number < caller.floor {
-            return Admission::Ignored;
-        }
+        let caller = self.caller(from, id.incarnation).filter(|caller| id.number >= caller.floor);
+        let Some(caller) = caller else { return Admission::Ignored };
         if let Some(response) = caller.admitted.get(&id.number) {
             return response.clone().map_or(Admission::Ignored, Admission::Cached);
         }
@@ -63,10 +90,7 @@ impl DedupTable {
 
     /// Caches the response to an admitted call, if it fits into `RESPONSE_BYTES_MAX`.
     pub(crate) fn cache_response(&mut self, from: NodeId, id: CallId, response: &Frame) {
-        let Some(caller) = self.callers.get_mut(&from).filter(|caller| caller.incarnation == id.incarnation)
-        else {
-            return;
-        };
+        let Some(caller) = self.caller(from, id.incarnation) else { return };
         if let Some(cached @ None) = caller.admitted.get_mut(&id.number)
             && caller.response_bytes + response.len() <= RESPONSE_BYTES_MAX
         {

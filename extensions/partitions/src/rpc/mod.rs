@@ -33,7 +33,9 @@ pub(crate) struct Rpc {
     /// The transport channel; `None` after `close`.
     channel: Mutex<Option<Box<dyn Transport>>>,
     frame_bytes_max: usize,
-    incarnation: OnceLock<Incarnation>,
+    incarnation: Incarnation,
+    /// The index of the map log entry that recorded this start. It identifies this host in commands to hosts of release 0.1.1.
+    recorded_incarnation: OnceLock<Incarnation>,
     calls: Mutex<Calls>,
 }
 
@@ -65,7 +67,12 @@ impl Drop for Waiting<'_> {
 }
 
 impl Rpc {
-    pub(crate) fn new(channel: impl Transport, clock: Arc<dyn Clock>, probe_timeout: Duration) -> Self {
+    pub(crate) fn new(
+        channel: impl Transport,
+        clock: Arc<dyn Clock>,
+        probe_timeout: Duration,
+        random: u64,
+    ) -> Self {
         let frame_bytes_max = channel.frame_bytes_max();
         let channel = Mutex::new(Some(Box::new(channel) as Box<dyn Transport>));
         Self {
@@ -73,18 +80,18 @@ impl Rpc {
             probe_timeout,
             channel,
             frame_bytes_max,
-            incarnation: OnceLock::new(),
+            incarnation: Incarnation::random(random),
+            recorded_incarnation: OnceLock::new(),
             calls: Mutex::default(),
         }
     }
 
-    /// Returns this host's incarnation, or `None` until the map has recorded this start. Until then the host neither sends nor serves calls.
-    pub(crate) fn incarnation(&self) -> Option<Incarnation> {
-        self.incarnation.get().copied()
+    pub(crate) const fn incarnation(&self) -> Incarnation {
+        self.incarnation
     }
 
-    pub(crate) fn set_incarnation(&self, incarnation: Incarnation) {
-        self.incarnation.get_or_init(|| incarnation);
+    pub(crate) fn set_recorded_incarnation(&self, incarnation: Incarnation) {
+        self.recorded_incarnation.get_or_init(|| incarnation);
     }
 
     /// Drops the channel, so that the host can open it again, and ends all pending calls.
@@ -113,7 +120,7 @@ impl Rpc {
     /// Delivers a response to its call, if the call is still pending.
     pub(crate) fn deliver_response(&self, from: NodeId, id: CallId, response: Response) {
         let mut calls = self.calls();
-        if self.incarnation() == Some(id.incarnation)
+        if (id.incarnation == self.incarnation || self.recorded_incarnation.get() == Some(&id.incarnation))
             && let Some(caller) = calls.waiting.remove(&(from, id.number))
         {
             calls.contacts.insert(from, (self.clock.now(), Some(response.incarnation)));
@@ -148,8 +155,14 @@ impl Rpc {
         body: Bytes,
         deadline: Time,
     ) -> Result<Response, Error> {
-        let incarnation =
-            self.incarnation().ok_or_else(|| Error::unavailable("this host has not synced the map yet"))?;
+        let incarnation = match kind {
+            Kind::Command { to: receiver, .. } if !receiver.is_random() => {
+                let unsynced =
+                    || format!("host {to} runs an old program, and this host has not synced the map yet");
+                *self.recorded_incarnation.get().ok_or_else(|| Error::unavailable(unsynced()))?
+            }
+            _ => self.incarnation,
+        };
         let (sender, mut response) = oneshot::channel();
         let (number, floor) = self.calls().register(to, sender);
         let _waiting = Waiting { rpc: self, call: (to, number) };

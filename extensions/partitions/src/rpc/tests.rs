@@ -1,6 +1,6 @@
 //! Tests of the deduplication table under any frame order, of its limits, and of the encoding of heads.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use consensus_api::Prng;
 
@@ -17,40 +17,45 @@ fn response_to(from: NodeId, id: CallId) -> Frame {
     Frame { head: format!("{from} {id:?}").into(), body: Bytes::new() }
 }
 
+/// Sends frames of overlapping incarnations in any order. Returns the number of calls that were admitted twice.
+fn run_dedup(seed: u64) -> usize {
+    let (mut dedup, mut prng) = (DedupTable::new(Incarnation::random(seed)), Prng(seed));
+    let (mut tokens, mut admitted, mut repeated, mut doubled) = (BTreeMap::new(), BTreeSet::new(), 0, 0);
+    for time in 0..400 {
+        let (from, number) = (NodeId(prng.below(2)), time / 10 + prng.below(8));
+        let incarnation = if prng.below(30) == 0 { prng.below(4) } else { (time + prng.below(40)) / 150 };
+        let (call, token) = (id(incarnation, number), dedup.token(from, Incarnation(incarnation)));
+        // Every frame of a command names the token that its caller knew when it sent the first frame.
+        if *tokens.entry((from, call)).or_insert(token) != token {
+            continue;
+        }
+        match dedup.admit(from, call, number.saturating_sub(prng.below(20))) {
+            Admission::New => doubled += usize::from(!admitted.insert((from, call))),
+            Admission::Cached(response) => {
+                assert_eq!(response, response_to(from, call));
+                repeated += 1;
+            }
+            Admission::Ignored => {}
+        }
+        if let Some(&(from, call)) = admitted.iter().nth(prng.below(admitted.len() as u64) as usize) {
+            dedup.cache_response(from, call, &response_to(from, call));
+        }
+    }
+    assert!(admitted.len() > 20 && repeated > 0, "seed {seed}: too few calls were admitted or repeated");
+    doubled
+}
+
 #[test]
 fn dedup_random_frames_admits_each_call_once() {
-    for seed in 0..50 {
-        let (mut dedup, mut prng) = (DedupTable::default(), Prng(seed));
-        let (mut admitted, mut repeated) = (BTreeSet::new(), 0);
-        for time in 0..400 {
-            let (from, incarnation, number) =
-                (NodeId(prng.below(2)), (time + prng.below(40)) / 150, time / 10 + prng.below(8));
-            let call = id(incarnation, number);
-            match dedup.admit(from, call, number.saturating_sub(prng.below(20))) {
-                Admission::New => assert!(admitted.insert((from, incarnation, number)), "seed {seed}"),
-                Admission::Cached(response) => {
-                    assert_eq!(response, response_to(from, call));
-                    repeated += 1;
-                }
-                Admission::Ignored => {}
-            }
-            if let Some(&(from, incarnation, number)) =
-                admitted.iter().nth(prng.below(admitted.len() as u64) as usize)
-            {
-                dedup.cache_response(
-                    from,
-                    id(incarnation, number),
-                    &response_to(from, id(incarnation, number)),
-                );
-            }
-        }
-        assert!(admitted.len() > 20 && repeated > 0, "seed {seed}: too few calls were admitted or repeated");
-    }
+    assert_eq!((0..50).map(run_dedup).sum::<usize>(), 0);
+    crate::mutation::ON.set(Some("rpc/token-reused"));
+    assert!((0..50).any(|seed| run_dedup(seed) > 0));
 }
 
 #[test]
 fn dedup_over_limit_evicts_and_ignores() {
-    let mut dedup = DedupTable::default();
+    let mut dedup = DedupTable::new(Incarnation::random(0));
+    dedup.token(CALLER, Incarnation(1));
     let large = Frame { head: Bytes::new(), body: vec![0; RESPONSE_BYTES_MAX].into() };
     for number in 0..2 {
         assert_eq!(dedup.admit(CALLER, id(1, number), 0), Admission::New);

@@ -68,7 +68,6 @@ impl Metadata {
 
 impl<S: Partition> Shard<S> {
     /// Returns the new group of the sealed half, and the keys from the split key on. The half may end earlier.
-    #[allow(dead_code, reason = "the recovery is not written yet")]
     pub(crate) fn sealed_to(&self) -> Option<(GroupId, Span)> {
         self.metadata.sealed_to()
     }

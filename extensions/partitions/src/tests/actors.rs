@@ -150,6 +150,7 @@ impl Actor {
         let (context, map) = (self.partitions.context(), self.partitions.map());
         for (group, _) in map.groups().filter(|(_, placement)| placement.is_settled_on(context.id)) {
             if context.presence(group).lacks_log.is_some()
+                && !self.history().wiped.contains(&context.id)
                 && self.fault_state.host_with_lost_log(group) != Some(context.id)
             {
                 self.history().record_violation(

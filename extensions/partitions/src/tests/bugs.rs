@@ -10,6 +10,7 @@ use super::properties::{self, Property};
 use super::storages::{self, Disk, Memory};
 use super::world::Violations;
 use super::{balancing, reports, scripted};
+use super::{recovery, restarts};
 use crate::{mutation, planner};
 
 /// A bug, the property that it violates, and the script that exposes it.
@@ -42,13 +43,21 @@ const BUGS: &[Bug] = &[
     ("reconciler/released-too-early", properties::CONVERGES, scripted::split_under_load::<Raft>),
     ("reconciler/old-replica-promoted", properties::LOG_RETAINED, scripted::late_map),
     ("reconciler/settled-at-once", properties::CONVERGES, scripted::last_copy::<Raft>),
+    ("replica-manager/stale-map-removes-logs", properties::LOG_RETAINED, restarts::restart_with_stale_map::<Raft>),
+    ("replica-manager/survivor-without-its-tail", properties::ONCE, recovery::last_host::<Raft>),
+    ("replica-manager/survivor-without-its-tail", properties::ONCE, recovery::last_host::<MultiPaxos>),
+    ("gossip/serves-before-asking", properties::FENCED, recovery::returning_hosts::<Raft>),
+    ("recovery/least-advanced-survivor", properties::SURVIVES, recovery::two_survivors::<Raft>),
+    ("recovery/stale-ranges-trusted", properties::CONVERGES, recovery::map_without_split::<Raft>),
+    ("recovery/unknown-group-dropped", properties::ONCE, recovery::map_without_split::<Raft>),
+    ("recovery/served-keys-copied", properties::ONE_GROUP, recovery::lost_new_group::<Raft>),
     ("planner/leaders-exchanged", properties::BALANCED, balancing::rolling_restart::<Raft>),
     ("planner/moves-in-progress-ignored", properties::MOVES_LIMITED, balancing::new_host::<Raft>),
     ("report/dead-voter-counted", properties::REPORTS_FAULTS, reports::dead_hosts::<Raft>),
 ];
 
-/// The bugs that only the tests in `map::tests` catch.
-const BUGS_OF_THE_MAP: &[&str] = &["map/open-group-given-up"];
+/// The bugs that only the tests in `map::tests` and `rpc::tests` catch.
+const BUGS_OF_THE_MAP: &[&str] = &["map/open-group-given-up", "rpc/token-reused"];
 
 /// The bugs that only the tests in `storages::database` catch.
 const BUGS_OF_THE_DATABASE: &[&str] = &["shard/read-during-release"];

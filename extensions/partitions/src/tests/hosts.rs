@@ -183,7 +183,7 @@ async fn split_and_host_replacement_over_tcp_lose_no_write() {
         retry(async || operator.split(at).await).await;
     }
     let is_address_recorded =
-        || operator.context().map_replica.status().membership.address(NodeId(1)).is_some();
+        || operator.context().map_replica().status().membership.address(NodeId(1)).is_some();
     while !is_address_recorded() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

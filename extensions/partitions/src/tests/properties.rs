@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use consensus_api::GroupId;
+use consensus_api::{GroupId, NodeId};
 use testkit::linearizability::{self, Call};
 
 use super::table::Rows;
@@ -26,7 +26,11 @@ pub(crate) const BALANCED: Property = "after the faults the planner reaches its 
 pub(crate) const MOVES_LIMITED: Property = "the planner keeps the moves in progress at its limit";
 pub(crate) const REPORTS_FAULTS: Property = "a report shows the health of each group";
 pub(crate) const RESTORED_WHOLE: Property = "no client reads the data of an incomplete restore";
-pub(crate) const ALL: [Property; 11] = [
+pub(crate) const SURVIVES: Property = "a recovery keeps every write that a surviving replica has applied";
+pub(crate) const FENCED: Property = "a host that was declared lost serves nothing from its replaced groups";
+pub(crate) const ALL: [Property; 13] = [
+    SURVIVES,
+    FENCED,
     LINEARIZABLE,
     ONCE,
     ONE_PARTITION,
@@ -66,6 +70,10 @@ pub(crate) struct History {
     pub(crate) voters_restarted: Vec<GroupId>,
     /// Whether a planner has completed a transfer, a move, a split and a replacement.
     pub(crate) planner_actions: [bool; 4],
+    /// The hosts whose disks were emptied.
+    pub(crate) wiped: BTreeSet<NodeId>,
+    /// The keys that a recovery has rebuilt, with the stamp of its end. Earlier writes to these keys may be lost.
+    pub(crate) losses: Vec<(Span, u64)>,
     /// The first violation of each property.
     pub(crate) broken: BTreeMap<Property, String>,
     /// True once clients and operators should stop.
@@ -115,6 +123,11 @@ impl History {
         }
     }
 
+    /// Returns true if a recovery may have lost a write to `key` that began at the stamp `invoked`.
+    fn may_be_lost(&self, key: &Key, invoked: u64) -> bool {
+        self.losses.iter().any(|(span, until)| invoked < *until && span.contains(key.as_ref()))
+    }
+
     pub(crate) fn check_linearizable(&mut self) {
         let mut calls = BTreeMap::<Key, Vec<Call>>::new();
         for (value, Write { keys, invoked, outcome }) in (0..).zip(&self.writes) {
@@ -124,6 +137,7 @@ impl History {
                 WriteOutcome::Acknowledged { at, .. } => Some(*at),
             };
             for key in keys {
+                let acknowledged = acknowledged.filter(|_| !self.may_be_lost(key, *invoked));
                 calls.entry(key.clone()).or_default().push(Call::write(*invoked, acknowledged, value));
             }
         }
@@ -141,7 +155,12 @@ impl History {
             let row = |key| rows.get(key).map_or(&[][..], Vec::as_slice);
             let count = |key| row(key).iter().filter(|stored| **stored == value).count();
             let counts: BTreeSet<usize> = write.keys.iter().map(count).collect();
+            let is_lossy = |key| self.may_be_lost(key, write.invoked);
             let holds = match write.outcome {
+                WriteOutcome::Unknown if write.keys.iter().any(is_lossy) => counts.iter().all(|it| *it <= 1),
+                WriteOutcome::Acknowledged { .. } if write.keys.iter().any(is_lossy) => {
+                    write.keys.iter().all(|key| count(key) == 1 || (count(key) == 0 && is_lossy(key)))
+                }
                 WriteOutcome::Refused => counts == [0].into(),
                 WriteOutcome::Unknown => counts == [0].into() || counts == [1].into(),
                 WriteOutcome::Acknowledged { position, .. } => {

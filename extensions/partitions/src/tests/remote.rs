@@ -266,7 +266,7 @@ async fn host_refuses_unknown_requests_and_other_clusters() {
         assert_refused(later.call(&LaterRequest(None, None, 100)).await, "upgrade the member");
     }
 
-    let cluster_id = |cluster: &Cluster| cluster.members[&1].partitions.context().map_replica.cluster_id();
+    let cluster_id = |cluster: &Cluster| cluster.members[&1].partitions.context().map_replica().cluster_id();
     wait_until(|| cluster_id(&cluster).is_some() && cluster_id(&other).is_some()).await;
     let client = ExtensionClient::new("table", [cluster.address(1)], ClientCredentials::default());
     let request = Request { cluster: cluster_id(&other), group: None, operation: Operation::Addresses };

@@ -88,7 +88,7 @@ impl Ports {
 
 async fn serve(actor: Actor, port: OpenPort) {
     let advertised = port.1.clone();
-    let map_replica = actor.partitions.context().map_replica.clone();
+    let map_replica = actor.partitions.context().map_replica();
     let _check =
         map_replica.add_health_check(move |findings| findings.client_address = Some(advertised.clone()));
     let service = Arc::new(Service::new(actor.partitions.clone(), None));

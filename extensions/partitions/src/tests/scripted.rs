@@ -239,7 +239,7 @@ pub(super) fn late_map() -> Violations {
     world.run_ok_on(4, async move |actor| actor.partitions.move_replica(group, 3, 4).await);
     world.run_ok_on(1, async move |Actor { partitions, .. }| {
         partitions.context().replica(group).unwrap().transfer_leadership(Some(NodeId(1))).await?;
-        Ok(partitions.context().map_replica.transfer_leadership(Some(NodeId(3))).await?)
+        Ok(partitions.context().map_replica().transfer_leadership(Some(NodeId(3))).await?)
     });
     world.sim.sever(3, 4);
     world.run_ok_on(1, async move |actor| actor.partitions.move_replica(group, 4, 3).await);

@@ -251,13 +251,17 @@ impl World {
             let assigned =
                 map.groups().filter(|(group, it)| *group == GroupId::ZERO || it.has_replica_on(host));
             let assigned: Vec<GroupId> = assigned.map(|(group, _)| group).collect();
-            if actor.partitions.map() != map || actor.logs.groups() != assigned {
+            // The map has a log of its own, and a second log after a recovery.
+            let (logs, of_map): (Vec<_>, Vec<_>) =
+                actor.logs.groups().into_iter().partition(|it| Map::is_partition_id(*it));
+            let of_map_max = 1 + usize::from(map.generation() > 0);
+            if actor.partitions.map() != map || logs != assigned[1..] || of_map.len() > of_map_max {
                 return Some(format!("host {host} has an old map, or the logs {:?}", actor.logs.groups()));
             }
             let differs = assigned.into_iter().find(|group| {
                 let status = context
                     .replica(*group)
-                    .map_or_else(|| context.map_replica.status(), |replica| replica.status());
+                    .map_or_else(|| context.map_replica().status(), |replica| replica.status());
                 let (members, voters) = (status.membership, map.placement(*group).unwrap().hosts());
                 let count = if *group == GroupId::ZERO { map.hosts().count() } else { voters.len() };
                 status.leader.is_none() || members.voters() != voters || members.members().count() != count
@@ -271,10 +275,11 @@ impl World {
         let mut state = String::new();
         for actor in self.sim.nodes().into_iter().filter_map(|host| self.sim.app(host)) {
             let (context, map) = (actor.partitions.context(), actor.partitions.map());
-            writeln!(state, "host {}, {:?}: {map}", context.id, context.rpc.incarnation()).unwrap();
+            writeln!(state, "host {}, synced {}: {map}", context.id, context.is_synced()).unwrap();
             let replicas =
                 map.groups().filter_map(|(group, _)| Some((group, context.replica(group)?.status())));
-            for (group, status) in [(GroupId::ZERO, context.map_replica.status())].into_iter().chain(replicas)
+            for (group, status) in
+                [(GroupId::ZERO, context.map_replica().status())].into_iter().chain(replicas)
             {
                 let (members, warnings) = (&status.membership, &status.notes);
                 let members = (members.voters(), members.outgoing(), members.learners());

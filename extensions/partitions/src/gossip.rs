@@ -1,0 +1,144 @@
+//! The exchange of maps between hosts outside the map's log, which needs no leader.
+//!
+//! * At its start, a host asks all hosts for a newer map before it serves. A host that a recovery has declared lost thereby learns that its
+//!   groups were replaced.
+//! * A running host keeps asking for a map of a later generation, which its replica of group 0 cannot receive.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use consensus_api::{ConnectionState, NodeId, Payload, PeerConnection, PeerRefusalKind};
+use futures::future::join_all;
+use node::Host;
+
+use crate::context::{Admission, HostContext};
+use crate::error::Error;
+use crate::map::Map;
+use crate::mutation::mutated;
+use crate::partition::Partition;
+use crate::rpc::message::Kind;
+use crate::timer::sleep;
+
+/// Time for which a starting host waits for a host without a connection, in multiples of `probe_timeout`. Also the interval of a running
+/// host's requests.
+const WAIT_TIMEOUTS: u32 = 2;
+/// Time for which a starting host waits for a connected host that does not respond, in multiples of `probe_timeout`.
+const CONNECTED_WAIT_TIMEOUTS: u32 = 10;
+
+/// The task that fetches maps from other hosts.
+pub(crate) struct Gossip<S: Partition> {
+    context: Arc<HostContext<S>>,
+    /// The initial hosts, which a host without a map asks.
+    initial_hosts: Vec<NodeId>,
+    /// Whether this host has started with the log of a partition. Otherwise it has no stale data to serve.
+    has_logs: bool,
+    /// Returns the connections of the host's transport.
+    connections: Box<dyn Fn() -> Vec<PeerConnection> + Send + Sync>,
+}
+
+impl<S: Partition> Gossip<S> {
+    pub(crate) fn new<D: 'static, E: 'static>(
+        context: Arc<HostContext<S>>,
+        host: Host<D, E>,
+        initial_hosts: Vec<NodeId>,
+    ) -> Self {
+        let has_logs = host.groups().into_iter().any(Map::is_partition_id);
+        Self { context, initial_hosts, has_logs, connections: Box::new(move || host.status().connections) }
+    }
+
+    /// Runs until the partitions stop.
+    pub(crate) async fn run(self) -> Result<(), Error> {
+        self.admit().await?;
+        let context = &*self.context;
+        for round in 0_usize.. {
+            let next_round_at = context.after(context.config.probe_timeout * WAIT_TIMEOUTS);
+            context.map_where(next_round_at, |_| context.has_new_connections()).await?;
+            let (map, mut hosts) = (context.latest.get(), context.take_new_connections());
+            let others: Vec<NodeId> = map.hosts().filter(|host| *host != context.id).collect();
+            hosts.extend(round.checked_rem(others.len()).map(|position| others[position]));
+            let newer_than = Map::first_epoch_of(map.generation() + 1) - 1;
+            join_all(hosts.into_iter().map(|host| fetch_map(context, host, newer_than))).await;
+        }
+        Ok(())
+    }
+
+    /// Waits until this host may serve requests.
+    async fn admit(&self) -> Result<(), Error> {
+        let context = &*self.context;
+        if !mutated("gossip/serves-before-asking") {
+            self.ask_all_hosts().await;
+        }
+        loop {
+            let map = context.latest.get();
+            let Some(obstacle) = self.obstacle(&map) else { break };
+            context.set_admission(Admission::Waiting(obstacle));
+            let retry_at = context.after(context.config.probe_timeout);
+            let is_unchanged = context.map_where(retry_at, |it| it.epoch() > map.epoch()).await?.is_none();
+            if is_unchanged || self.has_logs {
+                self.ask_all_hosts().await;
+            }
+        }
+        context.set_admission(Admission::Admitted);
+        Ok(())
+    }
+
+    /// Asks each host for a newer map, until all have responded or the wait has ended.
+    async fn ask_all_hosts(&self) {
+        let (context, timeout) = (&*self.context, self.context.config.probe_timeout);
+        let deadlines = [WAIT_TIMEOUTS, CONNECTED_WAIT_TIMEOUTS].map(|count| context.after(timeout * count));
+        let mut responded = BTreeSet::from([context.id]);
+        loop {
+            let (map, members) = (context.latest.get(), context.map_replica().status().membership);
+            let mut hosts: BTreeSet<NodeId> = map.hosts().chain(members.members()).collect();
+            hosts.extend(self.initial_hosts.iter().filter(|_| map.epoch() == 0));
+            let is_connected = |host: &NodeId| {
+                let is_open = |it: &PeerConnection| it.peer == *host && it.reach == ConnectionState::Open;
+                self.has_logs && (self.connections)().iter().any(is_open)
+            };
+            let now = context.clock.now();
+            let is_awaited = |host: &NodeId| now < deadlines[0] || (now < deadlines[1] && is_connected(host));
+            let awaited: Vec<NodeId> = hosts.difference(&responded).copied().filter(is_awaited).collect();
+            if awaited.is_empty() {
+                return;
+            }
+            let responses = join_all(awaited.iter().map(|host| fetch_map(context, *host, map.epoch()))).await;
+            if responses.contains(&false) && context.clock.now() < now + timeout {
+                sleep(&*context.clock, timeout / 16).await;
+            }
+            responded
+                .extend(awaited.into_iter().zip(responses).filter_map(|(host, has)| has.then_some(host)));
+        }
+    }
+
+    /// Returns the reason why this host must not serve with `map`, if there is a reason.
+    fn obstacle(&self, map: &Map) -> Option<String> {
+        let context = &*self.context;
+        if !map.has_host(context.id) {
+            let why = context.map_replica().status().why_no_leader();
+            return Some(why.unwrap_or_else(|| "it has no map that lists it".to_owned()));
+        }
+        // A removed host gets no newer map, only refusals. A host that is merely behind stops refusing, unless it runs an old program.
+        let may_be_removed = self.has_logs && (context.is_upgraded() || !context.is_synced());
+        let refuses = |it: &PeerConnection| {
+            map.has_host(it.peer)
+                && it.refusal.as_ref().is_some_and(|it| it.kind == PeerRefusalKind::Stranger)
+        };
+        let refusing = (self.connections)().into_iter().find(refuses).filter(|_| may_be_removed)?.peer;
+        Some(format!(
+            "host {refusing} does not know it; if it was removed, stop it, and empty its data directory before you add it again"
+        ))
+    }
+}
+
+/// Asks `host` for a map with an epoch above `newer_than`, and publishes that map. Returns true if the host has responded.
+pub(crate) async fn fetch_map<S: Partition>(context: &HostContext<S>, host: NodeId, newer_than: u64) -> bool {
+    let deadline = context.after(context.config.probe_timeout);
+    let Ok(response) = context.rpc.call(host, Kind::Map { newer_than }, Bytes::new(), deadline).await else {
+        return false;
+    };
+    if let Ok(Ok(Some(newer))) = response.outcome.map(Option::<Map>::decode) {
+        context.latest.offer(Arc::new(newer));
+    }
+    true
+}

@@ -1,0 +1,148 @@
+//! The replacement of a dead host by a host with a new id, and the wait between the hosts of a rolling restart.
+
+use std::collections::BTreeSet;
+
+use consensus_api::{GroupId, NodeId, StateMachine};
+use futures::StreamExt;
+use futures::stream::iter;
+use node::Node;
+
+use crate::error::Error;
+use crate::handle::Partitions;
+use crate::map::change::Change;
+use crate::map::placement::Stage;
+use crate::map::plan::Move;
+use crate::partition::Partition;
+
+/// Maximum number of groups that [`Partitions::caught_up`] checks concurrently.
+const CHECKS_MAX: usize = 64;
+
+impl<S: Partition> Partitions<S> {
+    /// Waits until each replica that the map assigns to this host is a voter, and has every write that was acknowledged before this call. In a
+    /// rolling restart, call it on the restarted host before you stop the next host. [`ready`](Self::ready) is not enough for that.
+    ///
+    /// # Errors
+    /// [`Error::Unfinished`] after [`change_deadline`](crate::PartitionsConfig#structfield.change_deadline), with the group that is behind.
+    pub async fn caught_up(&self) -> Result<(), Error> {
+        let (context, mut done) = (self.context(), BTreeSet::new());
+        let mut attempts = context.attempts();
+        loop {
+            let outcome = self.check_replicas(&mut done).await;
+            if attempts.is_over(outcome).await? {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Replaces the dead host `old` by the host `new`, which was started with [`join`](crate::PartitionsBuilder::join). `address` may be the
+    /// address of `old`, and the cluster needs no spare host. The call moves all replicas of `old` to `new`, and then removes `old`.
+    ///
+    /// A host that starts on an empty disk with its old id needs no call: its groups add it again by themselves.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if `old` responds, or if the address is invalid or belongs to a third host. [`Error::Unfinished`] after
+    /// [`change_deadline`](crate::PartitionsConfig#structfield.change_deadline). Repeat the call after any error, and if it was cancelled.
+    pub async fn replace_host(
+        &self,
+        old: impl Into<NodeId>,
+        new: impl Into<NodeId>,
+        address: impl AsRef<str>,
+    ) -> Result<(), Error> {
+        let (context, old, new) = (self.context(), old.into(), new.into());
+        let (address, map) = (context.rpc.check_address(address.as_ref())?, self.current_map().await?);
+        if old == new {
+            return Err(Error::refused(format!(
+                "start host {old} on its empty disk; its groups add it again by themselves"
+            )));
+        }
+        if !map.has_host(old) {
+            return map
+                .has_host(new)
+                .then_some(())
+                .ok_or_else(|| Error::refused(format!("there is no host {old}")));
+        }
+        if context.presence_at(old, GroupId::ZERO).await.is_some() {
+            return Err(Error::refused(format!(
+                "host {old} responds; stop it, or add host {new} and drain host {old}"
+            )));
+        }
+        let members = context.map_replica().members().await?;
+        let is_taken = members.address(old) == Some(&address) || map.address(old) == address;
+        self.add_host(new, if is_taken { "" } else { &address }).await?;
+        self.change(Change::Drain(old)).await?;
+        let mut attempts = context.attempts();
+        while !attempts.is_over(self.take_over(old, new, &address).await).await? {}
+        Ok(())
+    }
+
+    /// Takes the remaining steps of a replacement.
+    async fn take_over(&self, old: NodeId, new: NodeId, address: &str) -> Result<(), Error> {
+        let replica = self.context().map_replica();
+        let members = replica.members().await?;
+        if !address.is_empty() && members.address(new) != Some(address) {
+            // The reconciler adds the new host to group 0, and may be changing the membership now.
+            let retry = |error| Error::unavailable(format!("host {new} has no address yet: {error}"));
+            if members.address(old) == Some(address) {
+                replica.set_address(old, "").await.map_err(retry)?;
+            }
+            replica.set_address(new, address).await.map_err(retry)?;
+        }
+        let map = self.current_map().await?;
+        // A bootstrapping group cannot move. It is bootstrapped again without the draining host.
+        let movable =
+            map.groups().filter(|(_, it)| it.stage != Stage::Bootstrapping && it.hosts().contains(&old));
+        let moves: Vec<Move> = movable.map(|(group, _)| Move { group, from: old, to: new }).collect();
+        if !moves.is_empty() {
+            self.change(Change::Move(moves)).await?;
+        }
+        if let Some((group, placement)) = map.groups().find(|(_, placement)| placement.has_replica_on(old)) {
+            return Err(Error::unavailable(format!("group {group} is {placement}")));
+        }
+        self.change(Change::RemoveHost(old)).await
+    }
+
+    /// Checks this host's replicas that are not `done` yet, and adds those that have caught up.
+    async fn check_replicas(&self, done: &mut BTreeSet<GroupId>) -> Result<(), Error> {
+        let (context, map) = (self.context(), self.current_map().await?);
+        if !context.is_synced() {
+            return Err(Error::unavailable("this host has not synced the map yet"));
+        }
+        // A bootstrapping group holds no keys, and a split seals no keys before all hosts vote.
+        let is_assigned = |group: &GroupId| {
+            map.placement(*group)
+                .is_some_and(|it| it.stage != Stage::Bootstrapping && it.hosts().contains(&context.id))
+        };
+        let groups: Vec<GroupId> =
+            map.groups().map(|(group, _)| group).filter(|it| is_assigned(it) && !done.contains(it)).collect();
+        let check = |group| async move {
+            let outcome = match context.replica(group) {
+                Some(replica) => check_vote(&replica).await,
+                None if group == GroupId::ZERO => check_vote(&context.map_replica()).await,
+                None => Err("it does not run".to_owned()),
+            };
+            (group, outcome)
+        };
+        let (mut checks, mut result) = (iter(groups).map(check).buffer_unordered(CHECKS_MAX), Ok(()));
+        while let Some((group, outcome)) = checks.next().await {
+            match outcome {
+                Ok(()) => _ = done.insert(group),
+                Err(why) => {
+                    result =
+                        Err(Error::unavailable(format!("the replica of group {group} is behind: {why}")));
+                }
+            }
+        }
+        result
+    }
+}
+
+/// Checks that `replica` is a voter and has applied all committed entries.
+async fn check_vote<M: StateMachine>(replica: &Node<M>) -> Result<(), String> {
+    if replica.known_leader().is_none() {
+        return Err("it has no leader".to_owned());
+    }
+    let members = replica.members().await.map_err(|error| error.to_string())?;
+    (members.is_voter(replica.id()) && !members.is_joint())
+        .then_some(())
+        .ok_or_else(|| "it has no vote yet".to_owned())
+}

@@ -1,0 +1,160 @@
+//! [`MapManager`]: runs this host's replica of the map, and replaces the replica after a recovery of the map.
+//!
+//! Each recovery begins a new *generation* of the map: a new cluster in group 0, with a new log on every host. The replicas of 2
+//! generations refuse each other by their cluster IDs.
+
+use std::future::pending;
+use std::sync::Arc;
+
+use consensus_api::{GroupId, StartError, Time};
+use futures::future::try_join;
+use node::{Choice, Host, Node, ReadLevel};
+
+use crate::context::HostContext;
+use crate::error::Error;
+use crate::map::Map;
+use crate::map::change::Change;
+use crate::map::layout::Layout;
+use crate::map::machine::{LatestMap, MapMachine};
+use crate::partition::Partition;
+use crate::replica_manager::Configure;
+use crate::rpc::message::Incarnation;
+use crate::timer::{sleep, unless};
+
+/// The log of generation `n` has the group number `LOG_BASE + n`, except for generation 0. The map allocates no such number.
+const LOG_BASE: u32 = 3 << 30;
+
+/// The task that owns this host's replica of the map.
+pub(crate) struct MapManager<D, E> {
+    pub(crate) host: Host<D, E>,
+    pub(crate) configure: Configure<MapMachine, D, E>,
+    pub(crate) latest: Arc<LatestMap>,
+    /// The initial layout of the cluster. `None` on a host that joins.
+    pub(crate) layout: Option<Layout>,
+    /// The generation of the running replica.
+    pub(crate) generation: u32,
+}
+
+impl<D: 'static, E: Choice + 'static> MapManager<D, E> {
+    /// Starts the replica of the newest generation whose log has entries.
+    pub(crate) fn start_newest(&mut self) -> Result<Node<MapMachine>, StartError> {
+        for generation in self.later_generations().into_iter().rev() {
+            if self.host.has_entries(log_of(generation))? {
+                return self.start(generation, None);
+            }
+        }
+        self.start(0, None)
+    }
+
+    /// Returns the generations above 0 that have a log on this host, in ascending order.
+    fn later_generations(&self) -> Vec<u32> {
+        let generations = self.host.groups().into_iter().filter_map(|group| group.0.checked_sub(LOG_BASE));
+        generations.filter(|generation| (1..=Map::GENERATIONS_MAX).contains(generation)).collect()
+    }
+
+    /// Starts the replica of `generation`. With `first_map`, this host bootstraps that generation alone.
+    fn start(&mut self, generation: u32, first_map: Option<Map>) -> Result<Node<MapMachine>, StartError> {
+        let (me, first_map) = (self.host.id(), first_map.map(Arc::new));
+        let voters = match (&first_map, &self.layout) {
+            (Some(_), _) => vec![me],
+            (None, Some(layout)) if generation == 0 => layout.map_voters().to_vec(),
+            (None, _) => Vec::new(),
+        };
+        let machine = MapMachine::new(first_map.clone().unwrap_or_default(), self.latest.clone());
+        let builder = self.host.group(GroupId::ZERO, voters.iter().copied(), machine);
+        let builder = (self.configure)(builder).replacement_log(log_of(generation));
+        let replica = if voters.contains(&me) { builder.start() } else { builder.join().start() }?;
+        self.generation = generation;
+        first_map.into_iter().for_each(|map| self.latest.offer(map));
+        Ok(replica.of_any_engine())
+    }
+
+    /// Runs until the partitions or the replica stop.
+    pub(crate) async fn run<S: Partition>(mut self, context: &HostContext<S>) -> Result<(), Error> {
+        loop {
+            let replica = context.map_replica();
+            let is_outdated = |map: &Map| map.generation() > self.generation || context.has_first_map();
+            let upkeep = try_join(self.sync(context, &replica), take_snapshots(context, &replica));
+            let outdated = unless(upkeep, context.map_where(Time::MAX, is_outdated));
+            unless(replica.run_until(pending::<()>()), outdated).await.flatten().ok_or(Error::Stopped)??;
+            if let Err(error) = self.replace(context).await {
+                tracing::error!("the replica of the recovered map cannot start; restart this host: {error}");
+                return Err(Error::Stopped);
+            }
+        }
+    }
+
+    /// Replaces the replica by a replica of the newest generation. The old log stays until the new log has the map.
+    async fn replace<S: Partition>(&mut self, context: &HostContext<S>) -> Result<(), String> {
+        let known = self.latest.get().generation().max(self.generation);
+        let first_map = context.take_first_map().filter(|map| map.generation() > known);
+        let generation = first_map.as_ref().map_or(known, Map::generation);
+        if generation == self.generation {
+            return Ok(());
+        }
+        // A graceful shutdown would wait for proposals that can no longer commit.
+        let old = context.map_replica();
+        old.fail(format!("the map was recovered, and continues in generation {generation}"));
+        old.shutdown().await;
+        if first_map.is_some() {
+            // An interrupted recovery may have left a log.
+            self.host.remove(log_of(generation)).await.map_err(|error| error.to_string())?;
+        }
+        context.set_map_replica(self.start(generation, first_map).map_err(|error| error.to_string())?);
+        Ok(())
+    }
+
+    /// Records this start in the map's log. Once the entry is applied, the local map is at least as new as any map that this host has acted on.
+    async fn sync<S: Partition>(
+        &self,
+        context: &HostContext<S>,
+        replica: &Node<MapMachine>,
+    ) -> Result<(), Error> {
+        // If the voters have lost their disks and another host has the map, a layout would begin a second, empty cluster.
+        context.map_where(Time::MAX, |map| map.epoch() > 0 || context.has_asked_hosts()).await?;
+        let entry = loop {
+            let layout = self.layout.clone().filter(|_| self.latest.get().epoch() == 0);
+            match replica.propose_indexed(Change::Started(layout)).await {
+                Ok((entry, outcome)) => break outcome.map(|()| entry)?,
+                Err(consensus_api::Error::Stopped { .. }) => return Err(Error::Stopped),
+                Err(_) => sleep(&*context.clock, context.config.probe_timeout / 4).await,
+            }
+        };
+        if replica.read_at(ReadLevel::AtLeast(entry), MapMachine::epoch).await == Ok(0) {
+            tracing::error!("all voters of the map have lost their disks; recover the map");
+            return Ok(());
+        }
+        if self.layout.as_ref().is_some_and(|layout| !layout.fits(&self.latest.get())) {
+            tracing::warn!(
+                "the partitioning scheme of this host differs from the map's; the map's scheme is used"
+            );
+        }
+        context.rpc.set_recorded_incarnation(Incarnation(entry.0));
+        context.set_synced(self.generation);
+        for old in self.later_generations().into_iter().filter(|old| *old < self.generation) {
+            // The next start repeats a removal that fails.
+            let _ = self.host.remove(log_of(old)).await;
+        }
+        Ok(())
+    }
+}
+
+/// Takes a snapshot soon after each change of the map. A log does not record its commit index promptly, so without a snapshot a host that
+/// restarts while the map has no leader might not find the map.
+async fn take_snapshots<S: Partition>(
+    context: &HostContext<S>,
+    replica: &Node<MapMachine>,
+) -> Result<(), Error> {
+    let mut saved = (0, false);
+    loop {
+        context.map_where(Time::MAX, |map| (map.epoch(), context.is_upgraded()) != saved).await?;
+        saved = (context.latest.get().epoch(), context.is_upgraded());
+        // The replica's status reports a failed snapshot, and the next change repeats the attempt.
+        let _ = replica.take_snapshot().await;
+        sleep(&*context.clock, context.config.probe_timeout).await;
+    }
+}
+
+const fn log_of(generation: u32) -> GroupId {
+    if generation == 0 { GroupId::ZERO } else { GroupId(LOG_BASE + generation) }
+}

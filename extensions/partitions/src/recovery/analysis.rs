@@ -1,0 +1,208 @@
+//! [`Holdings`]: the keys that the surviving replicas hold, and the partitions that follow from them. Pure functions of a map and a survey.
+//!
+//! A map and the groups' logs may disagree in both directions. A surviving map may lack splits that groups have completed, and the survivor
+//! of a group may lack splits that the map has recorded. 2 facts decide: a group's first key never changes, and of 2 groups with the same
+//! first key the group with the higher id has replaced the other.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+
+use consensus_api::{GroupId, NodeId};
+
+use crate::error::Error;
+use crate::key::Key;
+use crate::map::change::Change;
+use crate::map::placement::Stage;
+use crate::map::recovery::{Piece, RecoveryStep};
+use crate::map::{Map, MapEntry};
+use crate::mutation::mutated;
+use crate::recovery::plan::{MapRecovery, PartitionRecovery, RecoveryPlan, Survivor};
+use crate::recovery::procedures::ReplicaState;
+use crate::recovery::survey::Survey;
+use crate::span::Span;
+
+/// Keys that the best replica of a group serves or has sealed.
+pub(super) struct Holding {
+    pub(super) replica: Survivor,
+    /// The keys. The end of sealed keys is unknown.
+    pub(super) span: Span,
+    /// The group for which the keys are sealed. `None` if they are served.
+    pub(super) sealed_for: Option<GroupId>,
+}
+
+/// The holdings of all groups of a map.
+pub(super) struct Holdings<'a> {
+    map: &'a Map,
+    /// The holdings, by their first key or their slot.
+    by_start: BTreeMap<Start, Vec<Holding>>,
+    /// The keys at which the holdings begin or end.
+    cuts: BTreeSet<Key>,
+}
+
+/// The beginning of a span.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Start {
+    Key(Key),
+    Slot(u32),
+}
+
+fn start_of(span: &Span) -> Start {
+    match span {
+        Span::Range(range) => Start::Key(range.start.clone()),
+        Span::Slot { index, .. } => Start::Slot(*index),
+    }
+}
+
+const fn survivor(host: NodeId, group: GroupId, state: &ReplicaState) -> Survivor {
+    Survivor { host, group, last: state.position.1, committed: state.committed }
+}
+
+impl<'a> Holdings<'a> {
+    pub(super) fn of(map: &'a Map, survey: &Survey) -> Self {
+        let mut holdings = Self { map, by_start: BTreeMap::new(), cuts: BTreeSet::new() };
+        for (group, _) in map.groups() {
+            let Some((host, state)) = survey.best(group) else { continue };
+            let replica = survivor(host, group, state);
+            let served = state.span.clone().map(|span| (None, span));
+            for (sealed_for, span) in
+                served.into_iter().chain(state.sealed.clone().map(|(to, span)| (Some(to), span)))
+            {
+                let bounds = span.range().into_iter().flat_map(|it| it.end.iter().chain([&it.start]));
+                holdings.cuts.extend(bounds.filter(|_| !mutated("recovery/stale-ranges-trusted")).cloned());
+                holdings.by_start.entry(start_of(&span)).or_default().push(Holding {
+                    replica,
+                    span,
+                    sealed_for,
+                });
+            }
+        }
+        holdings
+    }
+
+    fn starting_with(&self, span: &Span) -> impl Iterator<Item = &Holding> + use<'_> {
+        self.by_start.get(&start_of(span)).into_iter().flatten()
+    }
+
+    pub(super) fn is_frozen(&self, group: GroupId) -> bool {
+        self.map.stage(group) == Some(Stage::Frozen)
+    }
+
+    /// Returns the partitions that must replace `old`, or `None` if `old` agrees with the holdings and has no frozen group.
+    pub(super) fn pieces_of(&self, old: &MapEntry) -> Option<Vec<Piece>> {
+        let mut cuts: BTreeSet<&Key> = old.split.iter().map(|split| &split.at).collect();
+        if let Some(range) = old.span.range() {
+            let above_start = self.cuts.range::<Key, _>((Bound::Excluded(&range.start), Bound::Unbounded));
+            cuts.extend(above_start.take_while(|cut| range.contains(cut.as_ref())));
+        }
+        let (mut spans, mut rest) = (Vec::new(), old.span.clone());
+        for cut in cuts {
+            let Some((lower, upper)) = rest.cut(cut) else { continue };
+            spans.push(lower);
+            rest = upper;
+        }
+        spans.push(rest);
+        let pieces: Vec<Piece> =
+            spans.into_iter().map(|span| Piece { group: self.owner(old, &span), span }).collect();
+        let named = [old.group].into_iter().chain(old.split.as_ref().map(|split| split.group));
+        (!pieces.iter().map(|piece| piece.group).eq(named.map(Some))).then_some(pieces)
+    }
+
+    /// Returns the newest group that begins with `span`, a part of `old`. Returns `None` if there is none, or if that group is frozen.
+    fn owner(&self, old: &MapEntry, span: &Span) -> Option<GroupId> {
+        let start = start_of(span);
+        let lower = (start_of(&old.span) == start).then_some(old.group);
+        let upper =
+            old.split.as_ref().filter(|split| Start::Key(split.at.clone()) == start).map(|it| it.group);
+        let holding = self.starting_with(span).map(|it| it.sealed_for.unwrap_or(it.replica.group));
+        let groups = holding.chain(lower).chain(upper).filter(|group| self.map.placement(*group).is_some());
+        groups.max().filter(|group| !self.is_frozen(*group))
+    }
+
+    /// Returns true if the group of `partition` has received its keys.
+    pub(super) fn has_opened(&self, partition: &MapEntry) -> bool {
+        self.starting_with(&partition.span)
+            .any(|it| it.replica.group == partition.group && it.sealed_for.is_none())
+    }
+
+    /// Returns the newest copy of the keys `span`: in the group that begins with them, else in a sealed half, else in the group that they were
+    /// last split from.
+    pub(super) fn source(&self, span: &Span) -> Option<&Holding> {
+        let own = self.starting_with(span).max_by_key(|it| (it.sealed_for.is_none(), it.replica.group));
+        own.or_else(|| {
+            self.by_start.range(..start_of(span)).rev().find_map(|(_, holdings)| {
+                let parents = holdings.iter().filter(|it| it.sealed_for.is_none() && it.span.covers(span));
+                parents.max_by_key(|it| it.replica.group)
+            })
+        })
+    }
+
+    /// Returns each group that keeps a sealed half outside a split although the half's partition serves, with the group that the half was
+    /// sealed for.
+    pub(super) fn unreleased(&self) -> impl Iterator<Item = (GroupId, GroupId)> + '_ {
+        self.by_start.values().flatten().filter_map(|Holding { replica, span, sealed_for }| {
+            let to = (*sealed_for)?;
+            let is_done =
+                self.map.partition_in(replica.group)?.split.as_ref().is_none_or(|it| it.group != to);
+            let serves = self.map.stage(self.map.partition_at(span)?.group) == Some(Stage::Serving);
+            (is_done && serves && !self.is_frozen(replica.group)).then_some((replica.group, to))
+        })
+    }
+}
+
+/// Returns the steps that freeze the lost groups of `map`.
+pub(super) fn freezes(map: &Map, survey: &Survey) -> Result<Vec<RecoveryStep>, Error> {
+    let mut steps = Vec::new();
+    for (group, _) in map.groups().filter(|(group, it)| *group != GroupId::ZERO && survey.is_lost(*group, it))
+    {
+        survey.check_readable(group)?;
+        steps.push(RecoveryStep::Freeze { group, survivors: survey.holders(group) });
+    }
+    Ok(steps)
+}
+
+/// Returns the steps that make the partitions of the holdings' map agree with the holdings.
+pub(super) fn replacements(holdings: &Holdings<'_>, live: &[NodeId]) -> Vec<RecoveryStep> {
+    let replace = |old: &MapEntry| {
+        Some(RecoveryStep::Replace {
+            pieces: holdings.pieces_of(old)?,
+            old: old.clone(),
+            live: live.to_vec(),
+        })
+    };
+    holdings.map.partitions().iter().filter_map(replace).collect()
+}
+
+/// Returns the plan, by taking the steps of the recovery on a copy of the map. `first_map` is set if the map is rebuilt.
+pub(super) fn plan(
+    map: &Map,
+    first_map: Option<&Map>,
+    survey: &Survey,
+    lost: &[NodeId],
+) -> Result<RecoveryPlan, Error> {
+    let (is_unfinished, mut draft) = (map.is_recovering(), first_map.unwrap_or(map).clone());
+    let recovery = first_map.map(|_| MapRecovery { epoch: map.epoch() });
+    let mut plan = RecoveryPlan { lost: lost.to_vec(), map: recovery, partitions: Vec::new(), is_unfinished };
+    let freezes = freezes(&draft, survey)?;
+    if plan.is_empty() && freezes.is_empty() {
+        return Ok(plan);
+    }
+    [RecoveryStep::Begin]
+        .into_iter()
+        .chain(freezes)
+        .try_for_each(|step| draft.apply(Change::Recovery(step)))?;
+    let replacements = replacements(&Holdings::of(&draft, survey), &survey.live);
+    replacements.into_iter().try_for_each(|step| draft.apply(Change::Recovery(step)))?;
+    let holdings = Holdings::of(&draft, survey);
+    let is_closed =
+        |it: &&MapEntry| draft.stage(it.group) != Some(Stage::Serving) && !holdings.has_opened(it);
+    for MapEntry { span, group, .. } in draft.partitions().iter().filter(is_closed) {
+        let old =
+            map.partition_at(span).map_or(*group, |it| it.group_after_split(span.bounds().start.as_ref()));
+        // A survivor may have received its keys in entries that it has not applied yet.
+        let unapplied = survey.best(old).filter(|(_, it)| it.span.is_none() && it.committed < it.position.1);
+        let unapplied = unapplied.map(|(host, state)| survivor(host, old, state));
+        let source = holdings.source(span).map(|holding| holding.replica).or(unapplied);
+        plan.partitions.push(PartitionRecovery { span: span.clone(), group: old, source });
+    }
+    Ok(plan)
+}

@@ -1,0 +1,199 @@
+//! Tests of lost disks and absent hosts with TCP, files and real time. Each host keeps its address across restarts.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use consensus_api::NodeId;
+use node::{Host, NodeConfig};
+use quorate::{Raft, Tcp};
+use storage_file::{FileLogConfig, SharedFileLog};
+use tempfile::TempDir;
+use tokio::net::TcpSocket;
+use tokio::time::{sleep, timeout};
+
+use super::actors::all_keys;
+use super::table::{Append, Lookup, Table};
+use crate::{Error, Partitions, PartitionsConfig};
+
+/// A timeout that does not expire even on a slow machine.
+const LONG: Duration = Duration::from_secs(180);
+
+/// Hosts 1 to 3 with 2 partitions, and addresses for hosts 4 and 5.
+struct Cluster {
+    directory: TempDir,
+    addresses: BTreeMap<u64, String>,
+    /// Sockets that keep other tests from taking the port of a stopped host.
+    _reserved: Vec<TcpSocket>,
+    running: BTreeMap<u64, (Host<(), Raft>, Partitions<Table>)>,
+}
+
+/// Repeats an idempotent call until it succeeds, because a slow machine may hold an election at any time.
+async fn retry<T>(call: impl AsyncFn() -> Result<T, Error>) -> T {
+    let end = tokio::time::Instant::now() + LONG;
+    loop {
+        match timeout(LONG, call()).await.expect("the call ends") {
+            Ok(output) => return output,
+            Err(error) if tokio::time::Instant::now() < end => println!("the call is repeated: {error}"),
+            Err(error) => panic!("{error}"),
+        }
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
+impl Cluster {
+    async fn filled() -> Self {
+        let reserve = |_| {
+            let socket = TcpSocket::new_v4().unwrap();
+            socket.set_reuseaddr(true).unwrap();
+            socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+            socket
+        };
+        let reserved: Vec<TcpSocket> = (1..=5).map(reserve).collect();
+        let addresses = (1..).zip(reserved.iter().map(|it| it.local_addr().unwrap().to_string())).collect();
+        let directory = tempfile::tempdir().unwrap();
+        let mut cluster = Self { directory, addresses, _reserved: reserved, running: BTreeMap::new() };
+        for id in 1..=3 {
+            cluster.start(id, &[1, 2, 3]).await;
+        }
+        cluster.write(1, 1).await;
+        cluster.catch_up().await;
+        cluster
+    }
+
+    /// Starts a host that is configured with the addresses of `peers`.
+    async fn start(&mut self, id: u64, peers: &[u64]) {
+        let peers: BTreeMap<u64, String> =
+            peers.iter().chain([&id]).map(|it| (*it, self.addresses[it].clone())).collect();
+        let logs = FileLogConfig::default().segment_bytes(1 << 20);
+        let logs = SharedFileLog::open_with_config(self.directory.path().join(id.to_string()), logs).unwrap();
+        let host =
+            Host::<()>::builder("table", id).storage(logs).transport(Tcp::bind(id, &peers).await.unwrap());
+        let groups = NodeConfig::default().request_deadline(Duration::from_secs(2));
+        let host = host.engine::<Raft>().group_config(groups).start().unwrap();
+        let builder = Partitions::open(&host).config(
+            PartitionsConfig::default()
+                .request_deadline(Duration::from_secs(5))
+                .change_deadline(Duration::from_secs(15)),
+        );
+        let partitions = if id > 3 { builder.join() } else { builder.hosts(1..=3).by_range(["i"]) };
+        self.running.insert(id, (host, partitions.start().unwrap()));
+    }
+
+    async fn stop(&mut self, id: u64) {
+        let (host, partitions) = self.running.remove(&id).unwrap();
+        drop(partitions);
+        host.shutdown().await;
+    }
+
+    async fn wipe(&mut self, id: u64) {
+        self.stop(id).await;
+        std::fs::remove_dir_all(self.directory.path().join(id.to_string())).unwrap();
+    }
+
+    fn on(&self, id: u64) -> &Partitions<Table> {
+        &self.running[&id].1
+    }
+
+    async fn catch_up(&self) {
+        for id in self.running.keys() {
+            retry(async || self.on(*id).caught_up().await).await;
+        }
+    }
+
+    async fn write(&self, id: u64, value: u64) {
+        retry(async || self.on(id).propose(Append(all_keys().take(8).collect(), value)).await).await;
+        retry(async || self.on(id).propose(Append(all_keys().skip(8).collect(), value)).await).await;
+    }
+
+    async fn assert_last_value(&self, id: u64, value: u64) {
+        for key in all_keys() {
+            assert_eq!(
+                retry(async || self.on(id).query(Lookup::Last(key.clone())).await).await[&key],
+                [value]
+            );
+        }
+    }
+
+    /// Replaces the stopped host `old` by `new`, which knows only the host `id`.
+    async fn replace(&mut self, id: u64, old: u64, new: u64) {
+        self.start(new, &[id]).await;
+        retry(async || self.on(id).replace_host(old, new, &self.addresses[&new]).await).await;
+    }
+}
+
+#[tokio::test]
+async fn empty_disk_at_old_address_returns_with_old_or_new_id() {
+    let mut cluster = Cluster::filled().await;
+    cluster.wipe(3).await;
+    cluster.start(3, &[1, 2]).await;
+    cluster.catch_up().await;
+    cluster.wipe(2).await;
+    cluster.addresses.insert(4, cluster.addresses[&2].clone());
+    cluster.replace(1, 2, 4).await;
+    cluster.catch_up().await;
+    cluster.stop(1).await;
+    cluster.assert_last_value(4, 1).await;
+}
+
+#[tokio::test]
+#[ignore = "takes long"]
+async fn absent_host_finds_peers_that_replaced_its_peers() {
+    let mut cluster = Cluster::filled().await;
+    cluster.stop(3).await;
+    for (old, new) in [(1, 4), (2, 5)] {
+        cluster.start(new, &[old]).await;
+        let partitions = cluster.on(old);
+        retry(async || partitions.add_host(new, &cluster.addresses[&new]).await).await;
+        for (group, _) in partitions.map().groups() {
+            let has_moved = || !partitions.map().placement(group).unwrap().hosts().contains(&NodeId(old));
+            retry(async || {
+                if has_moved() {
+                    partitions.settled().await
+                } else {
+                    partitions.move_replica(group, old, new).await
+                }
+            })
+            .await;
+        }
+        retry(async || cluster.on(new).remove_host(old).await).await;
+        cluster.stop(old).await;
+    }
+    cluster.write(4, 2).await;
+    cluster.start(3, &[1, 2]).await;
+    cluster.assert_last_value(3, 2).await;
+    cluster.catch_up().await;
+    cluster.stop(4).await;
+    cluster.write(3, 3).await;
+}
+
+#[tokio::test]
+#[ignore = "takes long"]
+async fn last_host_recovers_and_removed_hosts_never_serve_again() {
+    let mut cluster = Cluster::filled().await;
+    for id in 1..=3 {
+        cluster.stop(id).await;
+    }
+    cluster.start(3, &[1, 2]).await;
+    retry(async || cluster.on(3).unsafe_recover(&cluster.on(3).plan_recovery([1, 2]).await?).await).await;
+    cluster.assert_last_value(3, 1).await;
+    cluster.replace(3, 1, 4).await;
+    cluster.replace(3, 2, 5).await;
+    cluster.write(4, 2).await;
+    cluster.catch_up().await;
+    for id in 3..=5 {
+        cluster.stop(id).await;
+    }
+    for id in 3..=5 {
+        cluster.start(id, &[]).await;
+    }
+    cluster.assert_last_value(5, 2).await;
+    for id in 1..=2 {
+        cluster.start(id, &[1, 2, 3]).await;
+    }
+    let refusal = async || match cluster.on(1).query_stale(Lookup::Last("a".into())).await {
+        Err(Error::Unavailable { reason }) if reason.contains("host 3 does not know it") => Ok(()),
+        outcome => Err(outcome.expect_err("a removed host serves nothing")),
+    };
+    retry(refusal).await;
+    cluster.assert_last_value(3, 2).await;
+}
