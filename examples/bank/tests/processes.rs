@@ -1,4 +1,4 @@
-//! The bank as separate processes, with TCP, files and secrets. `QUORATE_ENGINE=multi-paxos` selects that engine.
+//! The bank as separate processes, with TCP, files and secrets.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
@@ -23,6 +23,7 @@ impl Drop for Host {
 }
 
 struct Cluster<'a> {
+    engine: &'a str,
     directory: &'a Path,
     peer_ports: [u16; 3],
     client_ports: [u16; 3],
@@ -30,7 +31,6 @@ struct Cluster<'a> {
 
 impl Cluster<'_> {
     fn start(&self, id: usize) -> Host {
-        let engine = std::env::var("QUORATE_ENGINE").ok().filter(|engine| engine == "multi-paxos");
         let peers = (1..).zip(self.peer_ports).map(|(id, port)| format!("--peer={id}=127.0.0.1:{port}"));
         let mut command = Command::new(BANK);
         command.current_dir(self.directory).env("RUST_LOG", "error").stdout(Stdio::piped());
@@ -38,7 +38,7 @@ impl Cluster<'_> {
         command.args(["--read-secret-file=read", "--write-secret-file=write"]).args([
             format!("--id={id}"),
             format!("--data={id}"),
-            format!("--engine={}", engine.as_deref().unwrap_or("raft")),
+            format!("--engine={}", self.engine),
             format!("--listen=127.0.0.1:{}", self.peer_ports[id - 1]),
             format!("--client-listen=127.0.0.1:{}", self.client_ports[id - 1]),
         ]);
@@ -64,12 +64,23 @@ impl Cluster<'_> {
 }
 
 #[test]
-fn named_transfers_with_killed_hosts_happen_once() {
+fn named_transfers_with_killed_hosts_on_raft_happen_once() {
+    check_named_transfers("raft");
+}
+
+#[test]
+#[ignore = "takes long"]
+fn named_transfers_with_killed_hosts_on_multi_paxos_happen_once() {
+    check_named_transfers("multi-paxos");
+}
+
+fn check_named_transfers(engine: &str) {
     let directory = tempfile::tempdir().unwrap();
     for name in ["peer", "read", "write"] {
         std::fs::write(directory.path().join(name), name.repeat(16)).unwrap();
     }
     let cluster = Cluster {
+        engine,
         directory: directory.path(),
         peer_ports: ports::free_ports(),
         client_ports: ports::free_ports(),

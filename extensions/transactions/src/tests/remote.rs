@@ -1,5 +1,6 @@
 //! Remote tables on real sockets, with hosts in this process.
 
+use std::io::Cursor;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -231,4 +232,17 @@ async fn remote_transactions_on_hot_key_all_commit() {
     let mut results = join_all(tables.iter().cycle().take(60).map(increment)).await;
     results.sort_by_key(|result| result.clone().ok());
     assert_eq!(results, (1..=60).map(Ok).collect::<Vec<_>>());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn remote_restore_needs_permission_to_administer() {
+    let (source, target, mut backup) = (start().await, start().await, Vec::new());
+    let table = connect(&source, Permission::Administer).await;
+    increment(&table).await.unwrap();
+    table.backup(&mut backup).await.unwrap();
+    let error = connect(&target, Permission::Write).await.restore(Cursor::new(&backup)).await.unwrap_err();
+    assert!(error.to_string().contains("may write, not administer"), "{error}");
+    let operator = connect(&target, Permission::Administer).await;
+    operator.restore(Cursor::new(&backup)).await.unwrap();
+    assert_eq!(values(&operator).await, [Some(1); 2]);
 }
