@@ -95,6 +95,7 @@ pub use statistics::PlannerReport;
 #[doc = include_str!("../README.md")]
 #[doc = include_str!("../../../docs/partitions-balancing.md")]
 #[doc = include_str!("../../../docs/partitions-on-disk.md")]
+#[doc = include_str!("../../../docs/partitions-recovery.md")]
 #[doc = include_str!("../../../docs/partitions.md")]
 mod pages {}
 

@@ -10,7 +10,7 @@ use node::Node;
 use crate::error::Error;
 use crate::handle::Partitions;
 use crate::map::change::Change;
-use crate::map::placement::Stage;
+use crate::map::placement::{Placement, Stage};
 use crate::map::plan::Move;
 use crate::partition::Partition;
 
@@ -83,7 +83,8 @@ impl<S: Partition> Partitions<S> {
             // The reconciler adds the new host to group 0, and may be changing the membership now.
             let retry = |error| Error::unavailable(format!("host {new} has no address yet: {error}"));
             if members.address(old) == Some(address) {
-                replica.set_address(old, "").await.map_err(retry)?;
+                // The reconciler adds the draining host again, without its address.
+                replica.remove(old).await.map_err(retry)?;
             }
             replica.set_address(new, address).await.map_err(retry)?;
         }
@@ -96,6 +97,16 @@ impl<S: Partition> Partitions<S> {
             self.change(Change::Move(moves)).await?;
         }
         if let Some((group, placement)) = map.groups().find(|(_, placement)| placement.has_replica_on(old)) {
+            return Err(Error::unavailable(format!("group {group} is {placement}")));
+        }
+        // A group that also waits for another dead host settles only after the replacement of that host.
+        let joining = || map.groups().filter(|(_, placement)| placement.joining().contains(&new));
+        let others: BTreeSet<NodeId> = joining().flat_map(|(_, it)| it.joining()).copied().collect();
+        let others: Vec<NodeId> = others.into_iter().filter(|host| *host != new).collect();
+        let responding = self.context().hosts_where(&others, GroupId::ZERO, |_| true).await;
+        let can_settle =
+            |it: &Placement| it.joining().iter().all(|host| *host == new || responding.contains(host));
+        if let Some((group, placement)) = joining().find(|(_, placement)| can_settle(placement)) {
             return Err(Error::unavailable(format!("group {group} is {placement}")));
         }
         self.change(Change::RemoveHost(old)).await

@@ -53,6 +53,12 @@ pub(crate) enum Change {
         epoch: u64,
     },
     Recovery(RecoveryStep),
+    /// Report: a host that was leaving at `epoch` no longer has a part in the group, which still waits for a joining host.
+    Left {
+        group: GroupId,
+        epoch: u64,
+        host: NodeId,
+    },
 }
 
 impl Change {
@@ -69,7 +75,7 @@ impl Change {
             | Self::Bootstrapped(_)
             | Self::Opened(_)
             | Self::Settled { .. } => 0,
-            Self::Recovery(_) => 1,
+            Self::Recovery(_) | Self::Left { .. } => 1,
         }
     }
 }
@@ -98,6 +104,10 @@ impl Map {
             Change::Opened(group) => self.mark_opened(group),
             Change::Settled { group, epoch } => self.mark_settled(group, epoch),
             Change::Recovery(step) => self.apply_recovery(step)?,
+            Change::Left { group, epoch, host } => {
+                let is_current = |it: &&mut Placement| it.epoch == epoch && it.stage != Stage::Frozen;
+                self.groups.get_mut(&group).filter(is_current).is_some_and(|it| it.drop_leaving(host))
+            }
         };
         self.epoch += u64::from(has_changed);
         Ok(())

@@ -121,6 +121,11 @@ impl Placement {
         self.replicas().filter(|host| !self.joining.contains(host))
     }
 
+    /// Removes `host` from the leaving hosts. Returns false if it was not leaving.
+    pub(super) fn drop_leaving(&mut self, host: NodeId) -> bool {
+        self.leaving.iter().position(|other| *other == host).map(|at| self.leaving.remove(at)).is_some()
+    }
+
     pub(super) fn settle(&mut self) {
         self.joining.clear();
         self.leaving.clear();

@@ -75,8 +75,20 @@ pub(super) async fn reconcile<S: Partition, M: StateMachine>(
         if mutated("reconciler/settled-at-once") {
             steps.clear();
         }
+        let Some(placement) = map.placement(group) else { return Ok(()) };
+        let epoch = placement.epoch;
+        if steps.is_empty() && placement.is_settled() {
+            return Ok(());
+        }
         if steps.is_empty() {
-            return report_settled(context, &map, group, replica, &members).await;
+            return report(context, group, replica, &members, Change::Settled { group, epoch }).await;
+        }
+        // A lost host must be removable while the group still waits for the replacement of another lost host.
+        let has_left = |host: &&NodeId| {
+            if group == GroupId::ZERO { !members.is_voter(**host) } else { !members.contains(**host) }
+        };
+        if let Some(&host) = placement.leaving().iter().find(has_left).filter(|_| context.is_upgraded()) {
+            report(context, group, replica, &members, Change::Left { group, epoch, host }).await?;
         }
         loop {
             let step = first_possible(context, &map, group, &steps).await?;
@@ -156,7 +168,8 @@ async fn change<M: StateMachine>(
     match step {
         // All hosts are members of group 0, so only that group needs to distribute their addresses.
         MemberStep::Add(host) if group == GroupId::ZERO => {
-            replica.add_learner(host, map.address(host)).await?;
+            // The address of a draining host may belong to its replacement now.
+            replica.add_learner(host, if map.is_draining(host) { "" } else { map.address(host) }).await?;
         }
         MemberStep::Add(host) => replica.add_learner(host, "").await?,
         MemberStep::Promote(host) => replica.promote(host).await?,
@@ -170,23 +183,20 @@ async fn change<M: StateMachine>(
     Ok(())
 }
 
-/// Reports the move as complete, after which hosts remove their logs. An engine may use an uncommitted membership, so a barrier entry
-/// is committed first.
-async fn report_settled<S: Partition, M: StateMachine>(
+/// Reports progress, after which hosts remove their logs, if `members` is still the membership. An engine may use an uncommitted
+/// membership, so a barrier entry is committed first.
+async fn report<S: Partition, M: StateMachine>(
     context: &HostContext<S>,
-    map: &Map,
     group: GroupId,
     replica: &Node<M>,
     members: &Membership,
+    progress: Change,
 ) -> Result<(), Error> {
-    let Some(placement) = map.placement(group).filter(|placement| !placement.is_settled()) else {
-        return Ok(());
-    };
     if group != GroupId::ZERO {
         take_step(context, group, Step::Mark).await?;
     }
     if replica.members().await?.has_same_members(members) {
-        context.change(Change::Settled { group, epoch: placement.epoch }).await?;
+        context.change(progress).await?;
     }
     Ok(())
 }

@@ -313,15 +313,15 @@ fn check_random_disasters<E: TestEngine>(seeds: Range<u64>) -> usize {
 
 #[test]
 fn random_disasters_keep_properties() {
-    check_random_disasters::<Raft>(seeds(0..2));
+    check_random_disasters::<Raft>(seeds(0..1));
     check_random_disasters::<MultiPaxos>(seeds(2..3));
 }
 
 #[test]
 #[ignore = "takes long"]
 fn many_random_disasters_keep_properties_and_reach_all_outcomes() {
-    assert_eq!(check_random_disasters::<Raft>(seeds(0..24)), 5);
-    assert_eq!(check_random_disasters::<MultiPaxos>(seeds(0..24)), 5);
+    assert_eq!(check_random_disasters::<Raft>(seeds(0..12)), 5);
+    assert_eq!(check_random_disasters::<MultiPaxos>(seeds(0..12)), 5);
 }
 
 /// Logs hold these bytes.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::NodeId;
+use consensus_api::{Membership, NodeId};
 use node::{Host, NodeConfig};
 use quorate::{Raft, Tcp};
 use storage_file::{FileLogConfig, SharedFileLog};
@@ -41,7 +41,7 @@ async fn retry<T>(call: impl AsyncFn() -> Result<T, Error>) -> T {
 }
 
 impl Cluster {
-    async fn filled() -> Self {
+    fn new() -> Self {
         let reserve = |_| {
             let socket = TcpSocket::new_v4().unwrap();
             socket.set_reuseaddr(true).unwrap();
@@ -51,7 +51,11 @@ impl Cluster {
         let reserved: Vec<TcpSocket> = (1..=5).map(reserve).collect();
         let addresses = (1..).zip(reserved.iter().map(|it| it.local_addr().unwrap().to_string())).collect();
         let directory = tempfile::tempdir().unwrap();
-        let mut cluster = Self { directory, addresses, _reserved: reserved, running: BTreeMap::new() };
+        Self { directory, addresses, _reserved: reserved, running: BTreeMap::new() }
+    }
+
+    async fn filled() -> Self {
+        let mut cluster = Self::new();
         for id in 1..=3 {
             cluster.start(id, &[1, 2, 3]).await;
         }
@@ -61,7 +65,7 @@ impl Cluster {
     }
 
     /// Starts a host that is configured with the addresses of `peers`.
-    async fn start(&mut self, id: u64, peers: &[u64]) {
+    async fn start_host(&self, id: u64, peers: &[u64]) -> Host<(), Raft> {
         let peers: BTreeMap<u64, String> =
             peers.iter().chain([&id]).map(|it| (*it, self.addresses[it].clone())).collect();
         let logs = FileLogConfig::default().segment_bytes(1 << 20);
@@ -69,7 +73,11 @@ impl Cluster {
         let host =
             Host::<()>::builder("table", id).storage(logs).transport(Tcp::bind(id, &peers).await.unwrap());
         let groups = NodeConfig::default().request_deadline(Duration::from_secs(2));
-        let host = host.engine::<Raft>().group_config(groups).start().unwrap();
+        host.engine::<Raft>().group_config(groups).start().unwrap()
+    }
+
+    async fn start(&mut self, id: u64, peers: &[u64]) {
+        let host = self.start_host(id, peers).await;
         let builder = Partitions::open(&host).config(
             PartitionsConfig::default()
                 .request_deadline(Duration::from_secs(5))
@@ -196,4 +204,41 @@ async fn last_host_recovers_and_removed_hosts_never_serve_again() {
     };
     retry(refusal).await;
     cluster.assert_last_value(3, 2).await;
+}
+
+/// Replaces members 1 and 2 of `group` by 4 and 5 while member 3 is down, on hosts without partitions. Group 0 works like a single node.
+async fn absent_member_finds_new_members(group: u32) {
+    let cluster = Cluster::new();
+    let mut members = BTreeMap::new();
+    let start = async |cluster: &Cluster, id: u64, peers: &[u64]| {
+        let host = cluster.start_host(id, peers).await;
+        let builder = host.group(group, 1..=3, Table::default());
+        (host.clone(), if id > 3 { builder.join() } else { builder }.start().unwrap())
+    };
+    for id in 1..=5 {
+        members.insert(id, start(&cluster, id, if id > 3 { &[1, 2, 3, 4, 5] } else { &[1, 2, 3] }).await);
+    }
+    retry(async || Ok(members[&3].1.propose(Append(all_keys().collect(), 1)).await?)).await;
+    members.remove(&3).unwrap().0.shutdown().await;
+    let mut voters = Membership::of_voters([3, 4, 5].map(NodeId)).unwrap();
+    for id in 4..=5 {
+        voters = voters.with_address(NodeId(id), &cluster.addresses[&id]).unwrap();
+    }
+    retry(async || {
+        Ok(members[&1].1.change_membership(voters.clone()).await.or_else(|error| {
+            members[&4].1.status().membership.has_same_members(&voters).then_some(()).ok_or(error)
+        })?)
+    })
+    .await;
+    for id in 1..=2 {
+        members.remove(&id).unwrap().0.shutdown().await;
+    }
+    let (_host, absent) = start(&cluster, 3, &[1, 2]).await;
+    assert!(retry(async || Ok(absent.members().await?)).await.has_same_members(&voters));
+}
+
+#[tokio::test]
+#[ignore = "takes long"]
+async fn absent_member_of_plain_group_finds_new_members() {
+    futures::future::join(absent_member_finds_new_members(0), absent_member_finds_new_members(7)).await;
 }
