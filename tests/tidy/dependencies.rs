@@ -76,9 +76,10 @@ const ALLOWED: [(&str, &[&str], &[&str]); 19] = [
 ];
 
 /// Programs, tests and benchmarks. No crate builds on them, so they may depend on any workspace crate.
-const LEAVES: [&str; 14] = [
+const LEAVES: [&str; 15] = [
     "quorate-tests",
     "tidy",
+    "nemesis",
     "xtask",
     "benches",
     "quorate-network",

@@ -1,0 +1,127 @@
+//! [`Kv`]: `quorate-kv`, through the Redis protocol and through its exactly-once client.
+
+use anyhow::Result;
+use redis::{Cmd, Connection, Value, cmd};
+use testkit::Random;
+
+use super::group::Group;
+use super::{Change, STALE_MEMBER, System};
+use crate::cluster::{CLIENT_PORT, Cluster, PEER_PORT, SECRET_FILE, address, address_list, data};
+use crate::options::Engine;
+use crate::workloads::Workload;
+use crate::workloads::counters::Counters;
+use crate::workloads::store::{Action, Failure, REQUEST_TIMEOUT, Step, Store};
+
+const REDIS_PORT: u16 = 6379;
+const PASSWORD: &str = "password";
+
+pub(super) struct Kv<'a> {
+    group: Group<'a>,
+    has_stale_reads: bool,
+    counters: Counters,
+}
+
+fn command_line(engine: Engine, id: u64, joins: bool, members: &[u64]) -> String {
+    let subcommand = if joins { "join" } else { "node" };
+    let [redis, client, peer] = [REDIS_PORT, CLIENT_PORT, PEER_PORT].map(|port| address(id, port));
+    let (data, peers) = (data(id), address_list(members, PEER_PORT));
+    format!(
+        "quorate-kv {subcommand} --engine {engine} --id {id} --data {data} --listen {redis} --client-listen {client} \
+         --peer-listen {peer} --peer {peers} --secret-file {SECRET_FILE} --client-admin-secret-file {SECRET_FILE} \
+         --requirepass {PASSWORD} --election-timeout-ms 1000"
+    )
+}
+
+impl<'a> Kv<'a> {
+    pub(super) fn start(cluster: &'a Cluster, engine: Engine, has_stale_reads: bool) -> Result<Self> {
+        let group = Group::start(cluster, engine, command_line)?;
+        Ok(Self { group, has_stale_reads, counters: Counters::default() })
+    }
+}
+
+impl System for Kv<'_> {
+    fn connect(&self, member: u64) -> Result<Box<dyn Store + '_>> {
+        if !self.has_stale_reads {
+            return Ok(Box::new(connect(member)?));
+        }
+        let mut reader = connect(STALE_MEMBER)?;
+        cmd("READONLY").exec(&mut reader)?;
+        Ok(Box::new(StaleReads { reader, writer: connect(STALE_MEMBER - 1)? }))
+    }
+
+    fn own_workload(&self) -> Option<&dyn Workload> {
+        Some(&self.counters)
+    }
+
+    fn leader(&self) -> Option<u64> {
+        self.group.leader()
+    }
+
+    fn changes(&self) -> &'static [Change] {
+        self.group.changes()
+    }
+
+    fn change(&self, change: Change, random: &mut Random) -> Result<bool> {
+        self.group.change(change, random)
+    }
+
+    fn wait_until_healthy(&self) -> Result<()> {
+        self.group.wait_until_healthy()
+    }
+}
+
+fn connect(member: u64) -> Result<Connection> {
+    let client = redis::Client::open(format!("redis://:{PASSWORD}@{}/", address(member, REDIS_PORT)))?;
+    let connection = client.get_connection_with_timeout(REQUEST_TIMEOUT)?;
+    connection.set_read_timeout(Some(REQUEST_TIMEOUT))?;
+    Ok(connection)
+}
+
+/// A client that reads single keys with `READONLY`, at a member that the run isolates. `READONLY` allows a state that is 1 s old.
+struct StaleReads {
+    reader: Connection,
+    writer: Connection,
+}
+
+impl Store for StaleReads {
+    fn execute(&mut self, steps: &[Step]) -> Result<Vec<String>, Failure> {
+        match steps {
+            [Step { action: Action::Read, .. }] => self.reader.execute(steps),
+            _ => self.writer.execute(steps),
+        }
+    }
+}
+
+fn command(Step { key, action }: &Step) -> Cmd {
+    let mut command = cmd(match action {
+        Action::Read => "GET",
+        Action::Write(_) => "SET",
+        Action::Append(_) => "APPEND",
+    });
+    command.arg(key).arg(action.apply(""));
+    command
+}
+
+impl Store for Connection {
+    fn execute(&mut self, steps: &[Step]) -> Result<Vec<String>, Failure> {
+        let replies = if let [step] = steps {
+            command(step).query::<Value>(self).map(|reply| vec![reply])
+        } else {
+            let queue = |connection: &mut Self| {
+                cmd("MULTI").exec(connection)?;
+                steps.iter().try_for_each(|step| command(step).exec(connection))
+            };
+            queue(self).map_err(Failure::refused)?;
+            cmd("EXEC").query::<Vec<Value>>(self)
+        };
+        let text = |reply| match reply {
+            Value::BulkString(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
+            Value::Nil => String::new(),
+            other => format!("{other:?}"),
+        };
+        match replies {
+            Ok(replies) => Ok(replies.into_iter().map(text).collect()),
+            Err(error) => Err(Failure::new(error.code() != Some("CLUSTERDOWN"), error)),
+        }
+    }
+}

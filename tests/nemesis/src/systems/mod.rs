@@ -1,0 +1,112 @@
+//! [`System`]: what the nemesis needs to know about a system under test. Each system is a module.
+
+mod bank;
+mod etcd;
+mod group;
+mod kv;
+mod sqlite;
+
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use clap::ValueEnum;
+use testkit::Random;
+
+use crate::cluster::Cluster;
+use crate::options::{Options, SystemName};
+use crate::workloads::Workload;
+use crate::workloads::lists::{Consistency, Lists};
+use crate::workloads::registers::Registers;
+use crate::workloads::store::Store;
+
+/// The member that serves the reads of a run with `--stale-reads`.
+pub(crate) const STALE_MEMBER: u64 = 3;
+/// Maximum time of an attempt at a change.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum time for the search for the leader.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What an operator does to a cluster, concurrently with the faults.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub(crate) enum Change {
+    /// Another member becomes the leader.
+    TransferLeadership,
+    /// A member takes a snapshot, from which it later restarts.
+    Snapshot,
+    /// A new member joins, and the oldest member is removed.
+    ReplaceMember,
+    /// A member loses its disk, and returns with an empty disk at the same address.
+    LoseDisk,
+    /// A range of keys becomes 2 partitions.
+    Split,
+    /// A replica of a partition moves to another host.
+    MoveReplica,
+    /// A backup is taken while the clients write.
+    BackUp,
+}
+
+/// A running system under test.
+pub(crate) trait System: Sync {
+    /// Returns a client that sends its requests to `member`. A client of the library also uses the other members.
+    fn connect(&self, member: u64) -> Result<Box<dyn Store + '_>>;
+
+    /// Returns the guarantee for transactions.
+    fn consistency(&self) -> Consistency {
+        Consistency::StrictlySerializable
+    }
+
+    /// Returns a workload that only this system supports.
+    fn own_workload(&self) -> Option<&dyn Workload> {
+        None
+    }
+
+    /// Returns the leader, if a member names it soon.
+    fn leader(&self) -> Option<u64>;
+
+    /// Returns the changes that the system supports on its engine.
+    fn changes(&self) -> &'static [Change];
+
+    /// Makes a change, and repeats its steps until they succeed. Returns false if the change was not possible at this time.
+    fn change(&self, change: Change, random: &mut Random) -> Result<bool>;
+
+    /// Waits until every member serves and has its vote.
+    fn wait_until_healthy(&self) -> Result<()>;
+
+    /// Replaces the cluster with a new cluster that has the last backup. Returns the start and the end of that backup, or `None` if no
+    /// backup was taken.
+    fn restore_backup(&self) -> Result<Option<Range<Instant>>> {
+        Ok(None)
+    }
+}
+
+/// Starts the initial members of the system that `options` names.
+pub(crate) fn start<'a>(options: &Options, cluster: &'a Cluster) -> Result<Box<dyn System + 'a>> {
+    Ok(match options.system {
+        SystemName::Bank => Box::new(bank::Bank::start(cluster, options.engine)?),
+        SystemName::Kv => Box::new(kv::Kv::start(cluster, options.engine, options.stale_reads)?),
+        SystemName::Etcd => Box::new(etcd::Etcd::start(cluster, options.engine)?),
+        SystemName::Sqlite => Box::new(sqlite::Sqlite::start(cluster, options.engine)?),
+    })
+}
+
+/// Returns the workloads that run on every system.
+pub(crate) fn standard_workloads<'a>(system: &'a dyn System) -> [Box<dyn Workload + 'a>; 2] {
+    [Box::new(Registers::new(system)), Box::new(Lists::new(system))]
+}
+
+fn random_member(cluster: &Cluster, random: &mut Random) -> Result<u64> {
+    random.pick(&cluster.members()).copied().context("the cluster has no members")
+}
+
+/// Returns the ID of the oldest member, and the ID for its successor. The IDs stay consecutive, so no 2 members share a machine.
+fn oldest_and_successor(cluster: &Cluster) -> Result<(u64, u64)> {
+    let members = cluster.members();
+    let (oldest, newest) = members.first().zip(members.last()).context("the cluster has no members")?;
+    Ok((*oldest, newest + 1))
+}
+
+/// Returns a runtime for the clients of the library.
+fn runtime() -> Result<tokio::runtime::Runtime> {
+    Ok(tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?)
+}

@@ -1,0 +1,110 @@
+//! [`Counters`]: each process of `quorate-kv client` increments its own counter, and each increment must take effect exactly once.
+
+use std::io::{BufRead, BufReader, Write};
+use std::ops::Range;
+use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Instant;
+
+use anyhow::{Context, Result, bail, ensure};
+
+use super::{Client, Successes, Verdict, Workload};
+use crate::cluster::{CLIENT_PORT, Cluster, SECRET_FILE, TIMEOUT, address_list};
+
+const CLIENTS: usize = 2;
+
+#[derive(Default)]
+pub(crate) struct Counters {
+    /// The number of acknowledged increments of each counter.
+    increments: [AtomicU64; CLIENTS],
+    successes: Successes,
+}
+
+/// A process of `quorate-kv client`.
+struct Session {
+    process: Child,
+    commands: ChildStdin,
+    replies: BufReader<ChildStdout>,
+}
+
+impl Session {
+    fn open(cluster: &Cluster, members: &[u64]) -> Result<Self> {
+        let mut command = Command::new(cluster.program("quorate-kv")?);
+        command.args([
+            "client",
+            "--servers",
+            &address_list(members, CLIENT_PORT),
+            "--secret-file",
+            SECRET_FILE,
+        ]);
+        command.args(["--deadline", &TIMEOUT.as_secs().to_string()]).current_dir(&cluster.directory);
+        let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let (commands, replies) = process.stdin.take().zip(process.stdout.take()).context("no pipes")?;
+        Ok(Self { process, commands, replies: BufReader::new(replies) })
+    }
+
+    /// Sends a command for a counter, and fails unless the reply is `expected`.
+    fn expect(&mut self, command: &str, counter: u64, expected: u64) -> Result<()> {
+        writeln!(self.commands, "{command} counter-{counter}")?;
+        let mut reply = String::new();
+        self.replies.read_line(&mut reply)?;
+        let reply = reply.trim_end();
+        ensure!(
+            reply == expected.to_string(),
+            "{command} counter-{counter} returned {reply:?}, not {expected}"
+        );
+        Ok(())
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        let _ = (self.process.kill(), self.process.wait());
+    }
+}
+
+impl Workload for Counters {
+    fn name(&self) -> &'static str {
+        "counters"
+    }
+
+    fn clients(&self) -> u64 {
+        CLIENTS as u64
+    }
+
+    fn run_client(&self, mut client: Client<'_>) -> Result<()> {
+        let increments = &self.increments[client.number as usize];
+        // The program takes its members from its command line, so it is restarted after a change of the members.
+        while client.pace() {
+            let members = client.cluster.members();
+            let mut session = Session::open(client.cluster, &members)?;
+            while client.pace() && client.cluster.members() == members {
+                session.expect("INCR", client.number, increments.load(Relaxed) + 1)?;
+                self.successes.count(true);
+                session.expect("GET", client.number, increments.fetch_add(1, Relaxed) + 1)?;
+                self.successes.count(false);
+            }
+        }
+        Ok(())
+    }
+
+    fn successes(&self) -> &Successes {
+        &self.successes
+    }
+
+    fn read_final_state(&self, cluster: &Cluster) -> Result<()> {
+        let mut session = Session::open(cluster, &cluster.members())?;
+        let mut counters = (0..).zip(&self.increments).filter(|(_, count)| count.load(Relaxed) > 0);
+        counters.try_for_each(|(counter, count)| session.expect("GET", counter, count.load(Relaxed)))
+    }
+
+    fn read_backup(&self, _: &Cluster, _: &Range<Instant>) -> Result<()> {
+        bail!("the counters cannot check a backup")
+    }
+
+    /// Returns no verdict, because the clients check each reply at once.
+    fn check(&self, cluster: &Cluster) -> Result<Vec<Verdict>> {
+        cluster.log(format_args!("the counters are at {:?}", self.increments));
+        Ok(Vec::new())
+    }
+}
