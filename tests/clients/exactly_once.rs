@@ -1,7 +1,7 @@
 //! Exactly-once execution of client commands under faults.
 //!
 //! `QUORATE_CLIENT_SECONDS=600 cargo test --release --features long --test clients exactly_once` runs the first test for longer.
-//! These tests shut members down. `extensions/kv/tests/served/exactly_once.rs` kills processes instead.
+//! These tests shut members down. `tests/nemesis` kills processes instead.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

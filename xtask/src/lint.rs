@@ -3,6 +3,7 @@
 use anyhow::Result;
 use xshell::{Shell, cmd};
 
+use crate::nemesis::PORCUPINE;
 use crate::project::{Project, require};
 
 const DENY_WARNINGS: [&str; 3] = ["--", "-D", "warnings"];
@@ -19,10 +20,11 @@ const OUTSIDE_LINTS: [&str; 7] = [
 ];
 
 /// The packages outside of the workspace, with the targets that compile.
-const OUTSIDE: [(&str, &str); 4] = [
+const OUTSIDE: [(&str, &str); 5] = [
     ("tests/fixtures/service", "--all-targets"),
     ("tests/fixtures/broken_storage", "--all-targets"),
     ("tests/fixtures/mistakes", "--lib"),
+    (PORCUPINE, "--all-targets"),
     ("benches/peers", "--all-targets"),
 ];
 
@@ -54,7 +56,13 @@ pub(crate) fn format(project: &Project) -> Result<()> {
 pub(crate) fn dependencies(project: &Project) -> Result<()> {
     let sh = project.shell()?;
     require(&sh, &["cargo-deny"])?;
-    Ok(cmd!(sh, "cargo-deny --workspace --locked check --deny warnings licenses bans sources").run()?)
+    cmd!(sh, "cargo-deny --workspace --locked check --deny warnings licenses bans sources").run()?;
+    let unused = ["--allow=license-not-encountered", "--allow=license-exception-not-encountered"];
+    cmd!(sh, "cargo-deny --manifest-path {PORCUPINE}/Cargo.toml --locked check --config deny.toml")
+        .args(unused)
+        .args(["--deny=warnings", "licenses", "sources"])
+        .run()?;
+    Ok(())
 }
 
 /// Checks the GitHub Actions workflow.
@@ -79,7 +87,7 @@ pub(crate) fn clippy_outside(project: &Project) -> Result<()> {
     let sh = shell(project)?;
     for (directory, targets) in OUTSIDE {
         let mut clippy = cmd!(sh, "cargo clippy -q --manifest-path {directory}/Cargo.toml {targets}");
-        if directory.starts_with("tests/") {
+        if directory.starts_with("tests/fixtures/") {
             // A fixture has no lock file of its own, and uses the versions of the workspace.
             sh.copy_file("Cargo.lock", directory)?;
         } else {

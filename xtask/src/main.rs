@@ -6,6 +6,7 @@ mod bench;
 mod book;
 mod foreign;
 mod lint;
+mod nemesis;
 mod outside;
 mod platforms;
 mod project;

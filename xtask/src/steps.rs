@@ -5,7 +5,7 @@ use anyhow::{Context, Result, ensure};
 use self::Lane::{Background, Foreground};
 use self::Tier::{Ci, Full};
 use crate::project::Project;
-use crate::{bench, book, foreign, lint, outside, platforms, simulation, suites};
+use crate::{bench, book, foreign, lint, nemesis, outside, platforms, simulation, suites};
 
 /// When a step must pass.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,6 +60,7 @@ const STEPS: &[Step] = &[
     step(Ci, Foreground, "tests-paxos", |project| suites::on_engine(project, "paxos"), "the same suites on leaderless Paxos"),
     step(Ci, Foreground, "doctests", suites::doctests, "the code in the API documentation and in the manual"),
     step(Ci, Foreground, "simulation", simulation::sample, "a fixed range of seeds on each engine"),
+    step(Ci, Foreground, "nemesis", nemesis::short, "faults in real processes of the bank, kv, quorate-etcd and the SQLite example"),
     step(Ci, Foreground, "released", outside::released, "programs, data and protocols of released versions"),
     step(Ci, Foreground, "outside", outside::from_git, "the manual's 2 tutorials, with quorate from a git URL"),
 
@@ -69,6 +70,7 @@ const STEPS: &[Step] = &[
     step(Full, Background, "simulation-long", simulation::long, "more seeds of clusters and of hosts on each engine"),
     step(Full, Background, "seeded-bugs", simulation::seeded_bugs, "a sample of the seeded bugs must be caught"),
     step(Full, Foreground, "tests-ignored", suites::ignored, "the other ignored tests: crashes, damage, random schedules, fixtures"),
+    step(Full, Foreground, "nemesis-long", nemesis::long, "all kinds of faults, for each of these systems on each of its engines"),
     step(Full, Foreground, "discovery-long", simulation::discovery, "10 simulated hours of failure detection"),
     step(Full, Foreground, "build-raft", |project| suites::single_engine_build(project, "raft"), "the long tests, in a build with Raft alone and without TLS"),
     step(Full, Foreground, "build-multi-paxos", |project| suites::single_engine_build(project, "multi-paxos"), "the same with Multi-Paxos alone"),

@@ -43,10 +43,8 @@ impl TestBuild {
         Ok(Self { sh, arguments, programs })
     }
 
-    /// Runs the tests of `targets`. The `full` tier injects faults into real processes for longer.
+    /// Runs the tests of `targets`.
     fn run(&self, targets: &[String], which: Which) -> Result<()> {
-        set_default(&self.sh, "QUORATE_KILL_SECONDS", "15");
-        set_default(&self.sh, "QUORATE_CLIENT_SECONDS", "15");
         run_tests(&self.sh, &[&self.arguments, targets].concat(), which)
     }
 }

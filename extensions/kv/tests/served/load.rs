@@ -123,7 +123,7 @@ impl Load {
 }
 
 /// Connects to the Redis port `port`, with a connect timeout of 1 second and a read timeout of 10 seconds.
-pub(crate) fn connect(port: u16) -> Option<Connection> {
+fn connect(port: u16) -> Option<Connection> {
     let client = redis::Client::open(format!("redis://127.0.0.1:{port}/")).unwrap();
     let connection = client.get_connection_with_timeout(Duration::from_secs(1)).ok()?;
     connection.set_read_timeout(Some(Duration::from_secs(10))).ok()?;

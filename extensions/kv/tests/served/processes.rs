@@ -11,7 +11,6 @@ use quorate::engine::{DefaultEngine, Engine};
 use redis::{Client, Connection, RedisResult};
 use tempfile::TempDir;
 
-use crate::proxy::Proxies;
 use tests::ports::free_ports;
 use tests::process::Process;
 use tests::selected;
@@ -42,8 +41,6 @@ pub(crate) struct Cluster {
     peer_ports: [u16; 6],
     session_ports: [u16; 6],
     options: Vec<String>,
-    /// The proxies between the members, in tests that partition a member.
-    proxies: Option<Proxies>,
 }
 
 impl Cluster {
@@ -58,13 +55,6 @@ impl Cluster {
         Self::unstarted(options).started()
     }
 
-    /// Starts 3 members as [`start_with`](Self::start_with) does, connected through proxies so that a member can be partitioned.
-    pub(crate) fn start_with_proxies(options: &[&str]) -> Self {
-        let mut cluster = Self::unstarted(options);
-        cluster.proxies = Some(Proxies::new(|id| cluster.peer_port(id)));
-        cluster.started()
-    }
-
     /// Returns a cluster whose members have not been started.
     pub(crate) fn unstarted(options: &[&str]) -> Self {
         let [client_ports, peer_ports, session_ports] = [free_ports(), free_ports(), free_ports()];
@@ -75,7 +65,6 @@ impl Cluster {
             session_ports,
             options: options.iter().map(|&option| option.to_owned()).collect(),
             members: HashMap::new(),
-            proxies: None,
         }
     }
 
@@ -134,10 +123,7 @@ impl Cluster {
         command.args([subcommand, "--engine", selected::name().0, "--id", &id.to_string()]);
         command.arg("--data").arg(self.data(id));
         command.args(["--listen", &at(self.client_port(id)), "--peer-listen", &at(self.peer_port(id))]);
-        let peer = |peer: &u64| {
-            let port = self.proxies.as_ref().map_or(self.peer_port(*peer), |proxies| proxies.port(id, *peer));
-            format!("{peer}={}", at(port))
-        };
+        let peer = |peer: &u64| format!("{peer}={}", at(self.peer_port(*peer)));
         let peers: Vec<String> = members.iter().map(peer).collect();
         // Covers both equivalent forms of `--peer`: a list, and a repeated option.
         let peers = if id == 2 { vec![peers.join(",")] } else { peers };
@@ -146,11 +132,6 @@ impl Cluster {
         let option = |option: &String| option.replace("{id}", &id_text).replace("{sessions}", &sessions);
         command.args(self.options.iter().map(option));
         command
-    }
-
-    /// Partitions a member from all other members. Blocks for `time`.
-    pub(crate) fn partition(&self, id: u64, time: Duration) {
-        self.proxies.as_ref().expect("the cluster was started with proxies").partition(id, time);
     }
 
     /// Sends a signal to a member. `signal` is an argument of `kill`, such as `-STOP`.
