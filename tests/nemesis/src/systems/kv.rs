@@ -10,7 +10,7 @@ use crate::cluster::{CLIENT_PORT, Cluster, PEER_PORT, SECRET_FILE, address, addr
 use crate::options::Engine;
 use crate::workloads::Workload;
 use crate::workloads::counters::Counters;
-use crate::workloads::store::{Action, Failure, REQUEST_TIMEOUT, Step, Store};
+use crate::workloads::store::{Action, Failure, REQUEST_TIMEOUT, Step, Store, is_read_only};
 
 const REDIS_PORT: u16 = 6379;
 const PASSWORD: &str = "password";
@@ -77,7 +77,7 @@ fn connect(member: u64) -> Result<Connection> {
     Ok(connection)
 }
 
-/// A client that reads single keys with `READONLY`, at a member that the run isolates. `READONLY` allows a state that is 1 s old.
+/// A client that reads key by key with `READONLY`, at a member that the run isolates. `READONLY` allows a state that is 1 s old.
 struct StaleReads {
     reader: Connection,
     writer: Connection,
@@ -85,10 +85,11 @@ struct StaleReads {
 
 impl Store for StaleReads {
     fn execute(&mut self, steps: &[Step]) -> Result<Vec<String>, Failure> {
-        match steps {
-            [Step { action: Action::Read, .. }] => self.reader.execute(steps),
-            _ => self.writer.execute(steps),
+        if !is_read_only(steps) {
+            return self.writer.execute(steps);
         }
+        let texts: Result<Vec<_>, _> = steps.chunks(1).map(|step| self.reader.execute(step)).collect();
+        Ok(texts?.concat())
     }
 }
 
