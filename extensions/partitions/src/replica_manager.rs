@@ -78,14 +78,14 @@ impl<S: Partition, D: 'static, E: Choice + 'static> ReplicaManager<S, D, E> {
         }
     }
 
-    async fn apply_map(&mut self, map: &Map, is_synced: bool) {
+    async fn apply_map(&mut self, map: &Map, mut is_synced: bool) {
+        is_synced |= mutated("replica-manager/stale-map-removes-logs");
         let (me, mut failures) = (self.context.id, BTreeMap::new());
         let logs: BTreeSet<GroupId> = self.host.groups().into_iter().collect();
         let mut groups: BTreeSet<GroupId> = logs.iter().copied().chain(self.factory.groups()).collect();
         groups.extend(map.groups().filter(|(_, it)| it.has_replica_on(me)).map(|(group, _)| group));
         // A recovery may still need any log.
-        let may_remove =
-            (is_synced || mutated("replica-manager/stale-map-removes-logs")) && !map.is_recovering();
+        let may_remove = is_synced && !map.is_recovering();
         let mut unassigned = Vec::new();
         for group in groups.into_iter().filter(|group| Map::is_partition_id(*group)) {
             let (start, has_log) = (self.start_of(map, group, is_synced), logs.contains(&group));
@@ -118,11 +118,15 @@ impl<S: Partition, D: 'static, E: Choice + 'static> ReplicaManager<S, D, E> {
         };
         match placement.stage {
             Stage::Frozen if !placement.survivors().any(|host| host == me) => None,
-            Stage::Frozen if mutated("replica-manager/survivor-without-its-tail") => Some(Start::Join),
-            Stage::Frozen => Some(Start::Detached),
-            _ if !is_synced && !mutated("replica-manager/stale-map-removes-logs") => Some(Start::Join),
+            Stage::Frozen => {
+                if mutated("replica-manager/survivor-without-its-tail") {
+                    return Some(Start::Join);
+                }
+                Some(Start::Detached)
+            }
+            _ if !is_synced => Some(Start::Join),
             // After the bootstrap, each initial member's log holds the membership. A replica without a log must never bootstrap the group again.
-            Stage::Bootstrapping if is_synced && placement.is_settled_on(me) => {
+            Stage::Bootstrapping if placement.is_settled_on(me) => {
                 Some(Start::Bootstrap(placement.initial_members()))
             }
             _ => placement.has_replica_on(me).then_some(Start::Join),
@@ -144,7 +148,10 @@ impl<S: Partition, D: 'static, E: Choice + 'static> ReplicaManager<S, D, E> {
             return Ok(());
         }
         if mutated("replica-manager/new-group-bootstrapped-again") {
-            let is_new = map.stage(group) != Some(Stage::Serving) && group != Map::FIRST_GROUP;
+            if !is_synced {
+                return Ok(());
+            }
+            let is_new = map.stage(group) == Some(Stage::Opening);
             OptionFuture::from(is_new.then(|| self.host.remove(group))).await;
         }
         // A replica that joins with an empty log could not bootstrap its group afterwards.

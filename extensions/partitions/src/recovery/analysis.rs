@@ -68,13 +68,16 @@ impl<'a> Holdings<'a> {
                 served.into_iter().chain(state.sealed.clone().map(|(to, span)| (Some(to), span)))
             {
                 let bounds = span.range().into_iter().flat_map(|it| it.end.iter().chain([&it.start]));
-                holdings.cuts.extend(bounds.filter(|_| !mutated("recovery/stale-ranges-trusted")).cloned());
+                holdings.cuts.extend(bounds.cloned());
                 holdings.by_start.entry(start_of(&span)).or_default().push(Holding {
                     replica,
                     span,
                     sealed_for,
                 });
             }
+        }
+        if mutated("recovery/stale-ranges-trusted") {
+            holdings.cuts.clear();
         }
         holdings
     }

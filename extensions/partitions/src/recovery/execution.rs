@@ -156,14 +156,14 @@ impl<S: Partition> Recovery<'_, S> {
         if context.latest.get().stage(*group) != Some(Stage::Opening) {
             return Err(Error::unavailable(format!("group {group} is being bootstrapped")));
         }
-        match holdings.source(span) {
+        let source = holdings.source(span);
+        let mut is_served =
+            source.is_some_and(|it| it.sealed_for.is_none() && !holdings.is_frozen(it.replica.group));
+        is_served &= !mutated("recovery/served-keys-copied");
+        match source {
             _ if holdings.has_opened(partition) => {}
             // A group that still serves the keys must give them up first.
-            Some(source)
-                if source.sealed_for.is_none()
-                    && !holdings.is_frozen(source.replica.group)
-                    && !mutated("recovery/served-keys-copied") =>
-            {
+            Some(source) if is_served => {
                 let seal = Step::Seal { at: span.bounds().start, to: *group };
                 // A refusal ends once the group has released an earlier half.
                 let sealed = self.router.send_step(source.replica.group, &seal).await;

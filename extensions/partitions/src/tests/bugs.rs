@@ -44,8 +44,8 @@ const BUGS: &[Bug] = &[
     ("reconciler/old-replica-promoted", properties::LOG_RETAINED, scripted::late_map),
     ("reconciler/settled-at-once", properties::CONVERGES, scripted::last_copy::<Raft>),
     ("replica-manager/stale-map-removes-logs", properties::LOG_RETAINED, restarts::restart_with_stale_map::<Raft>),
-    ("replica-manager/survivor-without-its-tail", properties::ONCE, recovery::last_host::<Raft>),
-    ("replica-manager/survivor-without-its-tail", properties::ONCE, recovery::last_host::<MultiPaxos>),
+    ("replica-manager/survivor-without-its-tail", properties::ONCE, recovery::map_without_split::<Raft>),
+    ("replica-manager/survivor-without-its-tail", properties::ONCE, recovery::map_without_split::<MultiPaxos>),
     ("gossip/serves-before-asking", properties::FENCED, recovery::returning_hosts::<Raft>),
     ("recovery/least-advanced-survivor", properties::SURVIVES, recovery::two_survivors::<Raft>),
     ("recovery/stale-ranges-trusted", properties::CONVERGES, recovery::map_without_split::<Raft>),
@@ -62,10 +62,12 @@ const BUGS_OF_THE_MAP: &[&str] = &["map/open-group-given-up", "rpc/token-reused"
 /// The bugs that only the tests in `storages::database` catch.
 const BUGS_OF_THE_DATABASE: &[&str] = &["shard/read-during-release"];
 
+/// `QUORATE_BUG` selects the bugs whose names contain its value.
 #[test]
 #[ignore = "takes long"]
 fn seeded_bugs_violate_their_properties() {
-    for (bug, property, script) in BUGS {
+    let selection = std::env::var("QUORATE_BUG").unwrap_or_default();
+    for (bug, property, script) in BUGS.iter().filter(|bug| bug.0.contains(&selection)) {
         mutation::ON.set(Some(bug));
         let broken = script();
         mutation::ON.set(None);

@@ -27,6 +27,14 @@ impl World {
         }
     }
 
+    /// Audits the logs of `host` after every event, because a group soon readmits a replica that has lost its log.
+    pub(super) fn audit_logs_for(&mut self, host: u64, duration: Duration) {
+        self.sim.run_until(duration, |sim| {
+            sim.app(host).iter().for_each(Actor::audit_logs);
+            false
+        });
+    }
+
     /// Stops a host, and empties its disk.
     pub(super) fn wipe(&mut self, host: u64) {
         self.sim.crash(host);

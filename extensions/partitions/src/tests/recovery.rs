@@ -102,7 +102,7 @@ fn no_survivor<E: TestEngine>() -> Violations {
 }
 
 /// The survivor restarts, so it does not know that its last entries are committed. Afterwards new hosts replace the lost hosts.
-pub(super) fn last_host<E: TestEngine>() -> Violations {
+fn last_host<E: TestEngine>() -> Violations {
     let spec = ClusterSpec { first_hosts: 3, slots: Some(2), ..ClusterSpec::quiet(5) };
     let mut world = World::filled::<E>(52, spec);
     lose(&mut world, &[1, 2, 3]);

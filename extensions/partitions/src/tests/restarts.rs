@@ -41,10 +41,7 @@ pub(super) fn restart_with_stale_map<E: TestEngine>() -> Violations {
     world.with_stale_map_log(4, async move |actor| actor.partitions.move_replica(group, 3, 4).await);
     world.sim.crash(4);
     world.sim.start(4);
-    for _ in 0..100 {
-        world.sim.run_for(SECOND / 20);
-        world.sim.app(4).iter().for_each(Actor::audit_logs);
-    }
+    world.audit_logs_for(4, 5 * SECOND);
     world.end_stale_map_log(4);
     world.finish()
 }

@@ -250,8 +250,7 @@ pub(super) fn late_map() -> Violations {
     world.on(4, async |actor| actor.partitions.context().latest.offer(map_without_host_4));
     world.sim.run_for(SECOND);
     world.sim.heal();
-    world.sim.run_for(5 * SECOND);
-    world.on(4, async |actor| actor.audit_logs());
+    world.audit_logs_for(4, 5 * SECOND);
     world.finish()
 }
 
