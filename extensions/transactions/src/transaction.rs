@@ -12,6 +12,7 @@ use smallvec::SmallVec;
 use crate::access_set::{AccessSet, check_key, check_limit};
 use crate::coordinator::{Coordinator, Inheritance};
 use crate::error::Error;
+use crate::mutation::mutated;
 use crate::protocol::{Access, Row, Version, Write};
 use crate::range::{Cursor, shorten_bounds, successor};
 use crate::route::Freshness;
@@ -118,10 +119,22 @@ impl Transaction {
         self.set.accesses[position].write.as_ref().or_else(|| self.values[position].as_ref())
     }
 
+    /// Returns true if an earlier scan has covered `key` without finding it. The key then stays absent for the rest of the run: validation
+    /// accepts any key in a scanned range that was read, so a later read of an inserted key would hide a phantom.
+    fn was_absent_in_scan(&self, key: &[u8]) -> bool {
+        let mut is_scanned = self.set.ranges.iter().any(|range| range.contains(key));
+        is_scanned &= !mutated("transaction/scan-not-repeatable");
+        is_scanned && self.position_of(key).ok().is_none_or(|position| self.values[position].is_none())
+    }
+
     async fn value_of(&mut self, key: &Bytes) -> Result<Option<Bytes>, Error> {
         let position = self.find_or_add_access(key)?;
         if let Some(Write(value)) = self.known_value(position) {
             return Ok(value.clone());
+        }
+        if self.was_absent_in_scan(key) {
+            self.record_read(position, Version::default());
+            return Ok(None);
         }
         if let Some(Write(value)) = self.inheritance.value(key) {
             self.set.inherited.push((key.clone(), value.clone()));
@@ -171,7 +184,9 @@ impl Transaction {
             let rows =
                 self.coordinator.scan_newest(&mut cursor, limit, self.freshness, self.deadline).await?;
             let Some(rows) = rows else { break };
-            for Row { key, version, intent } in rows {
+            for Row { key, version, intent } in
+                rows.into_iter().filter(|row| !self.was_absent_in_scan(&row.key))
+            {
                 let version = if intent.is_some() { self.read(&key).await? } else { version };
                 let Some(value) = version.value.clone() else { continue };
                 if self.position_of(&key).ok().and_then(|position| self.known_value(position)).is_none() {
