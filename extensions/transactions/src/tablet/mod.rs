@@ -23,7 +23,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus_api::{ApplyContext, LogTime, NodeId, Queryable, StateMachine, snapshot_with_serde};
 use imbl::OrdMap;
-use quorate_partitions::{KeyRange, Partition};
+use quorate_partitions::{Key, KeyRange, Partition};
 use serde::{Deserialize, Serialize};
 
 use self::format::Tablet0;
@@ -346,6 +346,16 @@ impl Partition for Tablet {
 
     fn query_keys(query: &Query) -> impl IntoIterator<Item = impl AsRef<[u8]>> {
         query.keys()
+    }
+
+    /// Returns the size of the current keys and values. History and outcomes are excluded: they expire, and a split does not reduce those of
+    /// a hot key.
+    fn size_bytes(&self) -> Option<u64> {
+        Some(self.versions.data_bytes())
+    }
+
+    fn split_key(&self) -> Option<Key> {
+        self.versions.middle_key().cloned().map(Key)
     }
 
     fn stuck_locks(&self, now: LogTime) -> u64 {

@@ -39,6 +39,21 @@ impl VersionMap {
         self.bytes
     }
 
+    /// Returns the first key, other than the lowest key, below which the newest versions take at least `bytes`; or else the highest key.
+    pub(super) fn key_after(&self, bytes: u64) -> Option<&Bytes> {
+        let (mut below, mut found) = (0, None);
+        for (((key, _), write), (next, _)) in self.versions.iter().zip(self.versions.keys().skip(1)) {
+            if key != next {
+                below += version_bytes(key, write.0.as_ref());
+                found = Some(next);
+                if below >= bytes {
+                    break;
+                }
+            }
+        }
+        found
+    }
+
     /// Returns the lowest key at or above `from`.
     pub(super) fn next_key(&self, from: &Bytes) -> Option<&Bytes> {
         self.versions.get_next(&(from.clone(), HybridTime::ZERO)).map(|((key, _), _)| key)

@@ -132,6 +132,11 @@ impl Versions {
         self.values.bytes().saturating_sub(self.history_bytes)
     }
 
+    /// Returns the key that divides the newest versions into halves of equal size, or `None` if there are fewer than 2 keys.
+    pub(super) fn middle_key(&self) -> Option<&Bytes> {
+        self.values.key_after(self.data_bytes() / 2)
+    }
+
     pub(super) const fn history_bytes(&self) -> u64 {
         self.history_bytes
     }
