@@ -3,16 +3,17 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consensus_api::{ApplyContext, Index, LogTime, Payload, Queryable, Snapshot, StateMachine};
-use quorate_partitions::Partition;
+use consensus_api::{ApplyContext, Index, LogTime, NodeId, Payload, Queryable, Snapshot, StateMachine};
+use quorate_partitions::{KeyRange, Partition};
 use testkit::Random;
 
 use super::Tablet;
 use crate::name::{Attempt, TransactionName};
 use crate::protocol::{
-    Access, Answer, Command, HeldKey, Keys, Leftovers, Limits, Query, Reply, Resolution, Row, Step,
-    TRANSACTION_BYTES_MAX, Verdict, Write,
+    Access, Answer, Command, Conditions, HeldKey, Keys, Leftovers, Limits, LoadAction, Query, QueueAction,
+    Reply, Resolution, Row, Step, TRANSACTION_BYTES_MAX, TicketUse, Verdict, Write,
 };
+use crate::range::RangePart;
 use crate::time::HybridTime;
 
 /// An arbitrary start time, in milliseconds since the Unix epoch.
@@ -375,7 +376,159 @@ fn may_block_is_true_for_many_keys_but_not_for_default_history() {
     assert!(log.tablet.may_block());
 }
 
-/// Returns a tablet with data in every part of its state, and a command of each kind.
+fn scanned(start: &str, end: &str) -> Conditions {
+    Conditions { ranges: vec![RangePart::of_range(KeyRange::new(start, end))], ..Conditions::default() }
+}
+
+#[test]
+pub(crate) fn range_lock_rejects_inserts_in_both_halves_of_a_split() {
+    let mut log = Log::new();
+    let [scanner, writer] = ["x", "y"].map(|primary| log.attempt(primary));
+    let step = Step::PrepareIf {
+        attempt: scanner.clone(),
+        after: at(NOON),
+        accesses: Vec::new(),
+        conditions: scanned("c", "t").into(),
+    };
+    assert!(matches!(log.step(step), Reply::Prepared(_)));
+    let mut upper = Log { tablet: log.tablet.split_off(b"m"), ..log.clone() };
+    for (half, first, outside) in [(&mut log, "c", "b"), (&mut upper, "m", "t")] {
+        assert_eq!(
+            half.tablet.leftovers(None).locks,
+            [HeldKey { key: bytes(first), holder: scanner.clone() }]
+        );
+        assert_eq!(half.prepare(&writer, &[put(first, "1")]), locked_by(first, &scanner));
+        half.write(&[put(outside, "1")]);
+        half.finish(&scanner, Some(at(NOON + 900)));
+        assert!(half.write(&[put(first, "1")]) > at(NOON + 900));
+    }
+}
+
+#[test]
+pub(crate) fn prepared_insert_rejects_scan_of_its_range() {
+    let mut log = Log::new();
+    let [scanner, writer] = ["x", "y"].map(|primary| log.attempt(primary));
+    log.prepare(&writer, &[put("m", "1")]);
+    let mut scan = |end| {
+        let (attempt, conditions) = (scanner.clone(), scanned("c", end).into());
+        log.step(Step::PrepareIf { attempt, after: at(NOON), accesses: Vec::new(), conditions })
+    };
+    assert_eq!(scan("t"), locked_by("m", &writer));
+    assert!(matches!(scan("m"), Reply::Prepared(_)));
+}
+
+#[test]
+fn queue_admits_only_first_ticket_and_still_validates_it() {
+    let mut log = Log::new();
+    for ticket in [1, 2] {
+        log.step(Step::Queue {
+            key: bytes("a"),
+            ticket,
+            action: QueueAction::Join { is_writer: true, replaces: None },
+        });
+    }
+    let mut commits = |id, expected: Option<&str>| {
+        let tickets = vec![TicketUse { key: bytes("a"), id, is_last: true }];
+        let conditions = Box::new(Conditions {
+            ranges: Vec::new(),
+            values: vec![(bytes("a"), expected.map(bytes))],
+            tickets,
+        });
+        let (attempt, accesses, prepared) = (log.attempt("a"), vec![put("a", "1")], Keys::new());
+        let (encoded_result, prepared_ranges) = (Bytes::new(), Vec::new());
+        let step = Step::CommitIf {
+            attempt,
+            after: at(NOON),
+            accesses,
+            prepared,
+            encoded_result,
+            conditions,
+            prepared_ranges,
+        };
+        log.step(step) != Reply::Conflict(None)
+    };
+    let results = [
+        commits(2, None),
+        commits(1, Some("1")),
+        commits(1, None),
+        commits(1, Some("1")),
+        commits(2, Some("1")),
+    ];
+    assert_eq!(results, [false, false, true, false, true]);
+}
+
+#[test]
+fn split_key_halves_current_data_whatever_the_history() {
+    let mut log = Log::new();
+    log.limits.history_ms = YEAR_MS;
+    (0..100).for_each(|_| _ = log.write(&[put("00", "value")]));
+    assert_eq!((log.tablet.size_bytes(), log.tablet.split_key()), (Some(167), None));
+    (1..40).for_each(|key| _ = log.write(&[put(&format!("{key:02}"), "value")]));
+    assert_eq!(log.tablet.split_key(), Some("20".into()));
+    let upper = log.tablet.split_off(b"20");
+    assert_eq!([log.tablet.size_bytes(), upper.size_bytes()], [Some(20 * 167); 2]);
+}
+
+/// Returns a tablet with data in every part of the state of version 1, and a command of each kind that version 1 has added.
+fn sample_state_1() -> (Log, Vec<Command>) {
+    let mut log = Log::new();
+    let [holding, decided] = ["x", "a"].map(|primary| log.attempt(primary));
+    let (key, keys, after) = (bytes("q"), Keys::from([bytes("a")]), at(NOON));
+    let load = |action| Step::Load { keys: keys.clone(), id: 5, action };
+    let queue = |action| Step::Queue { key: key.clone(), ticket: 6, action };
+    let mut conditions = Box::new(scanned("m", "m\0"));
+    conditions.values.push((bytes("a"), Some(bytes("1"))));
+    conditions.tickets.push(TicketUse { key: key.clone(), id: 6, is_last: true });
+    let steps = [
+        load(LoadAction::Check),
+        load(LoadAction::Begin(after)),
+        load(LoadAction::Write(vec![(bytes("a"), bytes("1"))])),
+        load(LoadAction::Finish),
+        load(LoadAction::CheckAbort),
+        load(LoadAction::Abort),
+        Step::Hold { keys: keys.clone(), id: 7, moment: after, lease_ms: 9000 },
+        Step::PrepareIf {
+            attempt: holding,
+            after,
+            accesses: vec![put("b", "2")],
+            conditions: scanned("c", "d\0").into(),
+        },
+        Step::CommitIf {
+            attempt: decided,
+            after,
+            accesses: vec![put("a", "2")],
+            prepared: Keys::new(),
+            encoded_result: bytes("ok"),
+            conditions,
+            prepared_ranges: vec![KeyRange::starting_at("x")],
+        },
+        queue(QueueAction::Leave),
+        queue(QueueAction::Join { is_writer: true, replaces: Some(4) }),
+        queue(QueueAction::Renew { expire_before: 1 }),
+        Step::ExpireTickets { key: key.clone(), before: 1 },
+        Step::Alarm { key: key.clone(), host: NodeId(3), lease_ms: 9000 },
+    ];
+    steps.iter().for_each(|step| _ = log.step(step.clone()));
+    log.advance_time(LIMITS.history_ms);
+    (log, steps.map(|step| Command { limits: LIMITS, resolutions: Vec::new(), step }).into())
+}
+
+#[test]
+fn version_1_snapshot_and_commands_match_stored_bytes() {
+    let ((log, commands), mut written, mut restored) = (sample_state_1(), Vec::new(), Tablet::default());
+    assert!(commands.iter().all(|command| Tablet::version_needed(command) == 1));
+    assert!(sample_state().1.iter().all(|command| Tablet::version_needed(command) == 0));
+    log.tablet.snapshot_at(1).write_to(&mut written).unwrap();
+    let stored: &[u8] = include_bytes!("data/1b52a1fe/snapshot");
+    assert_eq!(written, stored, "a change needs a new machine version");
+    assert_eq!(commands.into_bytes().unwrap(), include_bytes!("data/1b52a1fe/commands")[..]);
+    restored.restore_at(1, &mut &*stored).unwrap();
+    assert_eq!(restored, log.tablet);
+    let status = restored.status(LogTime(NOON));
+    assert_eq!((status.locks, status.queued, status.held_bytes), (1, 1, 162));
+}
+
+/// Returns a tablet with data in every part of the state of version 0, and a command of each kind.
 fn sample_state() -> (Log, Vec<Command>) {
     let mut log = Log::new();
     let [holding, decided, next] = ["x", "a", "b"].map(|primary| log.attempt(primary));
@@ -422,8 +575,9 @@ fn snapshot_round_trips_and_encoding_matches_released_bytes() {
 
 #[test]
 fn apply_damaged_command_never_panics() {
-    let ((mut log, commands), mut random, mut applied) = (sample_state(), Random::new(1), 0);
-    for _ in 0..3000 {
+    let ((mut log, mut commands), mut random, mut applied) = (sample_state(), Random::new(1), 0);
+    commands.extend(sample_state_1().1);
+    for _ in 0..6000 {
         let mut damaged = random.pick(&commands).unwrap().clone().into_bytes().unwrap().to_vec();
         for _ in 0..random.between(1, 3) {
             let at = random.below(damaged.len() as u64) as usize;
@@ -435,7 +589,8 @@ fn apply_damaged_command_never_panics() {
             applied += 1;
         }
         if random.one_in(50) {
-            log = sample_state().0;
+            let _ = log.tablet.split_off(&[random.next() as u8]);
+            log = random.pick(&[sample_state, sample_state_1, || (Log::new(), Vec::new())]).unwrap()().0;
         }
     }
     assert!(applied > 300, "{applied}");

@@ -1,22 +1,20 @@
 //! Backups of a table under faults, splits and moves, and their restore.
 
-use std::collections::BTreeMap;
 use std::io::Cursor;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use bytes::Bytes;
-use consensus_api::Payload;
 use futures::executor::block_on;
 use futures::future::join;
 use quorate_partitions::backup::{Error, Reader, Record, Summary};
 use testkit::hosts::Process;
 use tokio::io::{AsyncReadExt, duplex};
 
-use super::clients::{ClientState, KEYS, Plan, stored};
+use super::clients::{ClientState, KEYS, Plan, lists_of_entries};
 use super::history::{Lists, Operation, Response, Violation};
 use super::world::{App, Backend, HOSTS, Scenario, World};
 use super::{more_seeds, scenario};
+use crate::Entry;
 use crate::backup::timestamp_of;
 
 /// Takes a backup into an output that accepts 16 bytes for each `pause`.
@@ -36,17 +34,13 @@ async fn take(app: &App, process: &Process, pause: Duration) -> Result<(Summary,
 
 /// Returns the list of each key in a backup. A key that occurs twice has its values twice.
 fn lists_in(backup: &[u8]) -> Lists {
-    let mut rows = BTreeMap::<Bytes, Vec<u32>>::new();
+    let mut entries = Vec::new();
     let mut reader = block_on(Reader::open(backup)).unwrap();
     while let Some((_, record)) = block_on(reader.next()).unwrap() {
         let Record::Rows(page) = record else { continue };
-        for (key, value) in page {
-            rows.entry(key.0).or_default().extend(Vec::<u32>::decode(value).unwrap());
-        }
+        entries.extend(page.into_iter().map(|(key, value)| Entry::new(key.0, value)));
     }
-    let list =
-        |key| stored(&[key]).iter().filter_map(|name| rows.get(&name[..])).flatten().copied().collect();
-    (0..KEYS).map(|key| (key, list(key))).collect()
+    lists_of_entries(&entries, 0..KEYS)
 }
 
 /// Takes backups, and records each as a read of all keys, so that the checkers of reads apply. Counts the complete backups.

@@ -4,12 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use futures::future::join_all;
+use quorate_partitions::KeyRange;
 use testkit::Random;
 use testkit::hosts::Process;
 
-use super::history::{History, Key, Lists, Operation, Response};
+use super::history::{History, Key, Lists, Operation, Response, SCANNED};
 use super::nemesis::FaultState;
-use crate::{Error, HybridTime, Table, Transaction, TransactionName, View};
+use crate::{Entry, Error, HybridTime, Scan, Table, Transaction, TransactionName, View};
 
 pub(super) const KEYS: Key = 12;
 
@@ -26,6 +28,69 @@ fn archive(list_key: Key) -> Option<Vec<u8>> {
 /// Returns the table keys that store the lists of `keys`, the archive of each list first.
 pub(super) fn stored(keys: &[Key]) -> Vec<Vec<u8>> {
     keys.iter().flat_map(|list_key| archive(*list_key).into_iter().chain([key(*list_key).to_vec()])).collect()
+}
+
+/// Returns the range of the rows of a list in [`SCANNED`].
+fn rows_of(list_key: Key) -> KeyRange {
+    KeyRange::new([&key(list_key)[..], b"/"].concat(), [&key(list_key)[..], b"0"].concat())
+}
+
+/// Returns the key of a row that the transaction `number` writes. Consecutive numbers are far apart, so that splits separate them.
+pub(super) fn row_key(list_key: Key, number: u32, suffix: u8) -> Vec<u8> {
+    [&key(list_key)[..], &[b'/', (number % 4) as u8], &number.to_be_bytes(), &[suffix]].concat()
+}
+
+/// Returns the list in `rows`, each of which holds a position and a number.
+fn list_of_rows<'a>(rows: impl IntoIterator<Item = &'a Entry>) -> Vec<u32> {
+    let mut rows: Vec<(usize, u32)> = rows.into_iter().map(|row| row.value().unwrap()).collect();
+    rows.sort_unstable();
+    rows.into_iter().map(|(_, number)| number).collect()
+}
+
+pub(super) async fn scan_all(mut scan: Scan) -> Result<Vec<Entry>, Error> {
+    let mut entries = Vec::new();
+    while let Some(page) = scan.next_page().await? {
+        entries.extend(page);
+    }
+    Ok(entries)
+}
+
+/// Returns the smallest range that holds the lists of `keys`.
+fn range_of(keys: &[Key]) -> KeyRange {
+    KeyRange::new(key(*keys.iter().min().unwrap()).to_vec(), key(keys.iter().max().unwrap() + 1).to_vec())
+}
+
+/// Returns the lists of `keys` in `entries`. A key that occurs twice has its values twice.
+pub(super) fn lists_of_entries(entries: &[Entry], keys: impl IntoIterator<Item = Key>) -> Lists {
+    let list = |list_key: Key| {
+        if SCANNED.contains(&list_key) {
+            return list_of_rows(entries.iter().filter(|entry| rows_of(list_key).contains(&entry.key().0)));
+        }
+        let named = |name: Vec<u8>| entries.iter().filter(move |entry| entry.key().0 == name);
+        let parts = stored(&[list_key]).into_iter().flat_map(named);
+        parts.flat_map(|entry| entry.value::<Vec<u32>>().unwrap()).collect()
+    };
+    keys.into_iter().map(|list_key| (list_key, list(list_key))).collect()
+}
+
+async fn scan_lists(scan: Scan, keys: &[Key]) -> Result<(Lists, HybridTime), Error> {
+    let timestamp = scan.timestamp();
+    Ok((lists_of_entries(&scan_all(scan).await?, keys.iter().copied()), timestamp))
+}
+
+/// Reads the lists of `keys` at `timestamp`, or at a current timestamp. Uses a scan if any list has rows.
+pub(super) async fn read_lists(
+    table: &Table,
+    keys: &[Key],
+    timestamp: Option<HybridTime>,
+) -> Result<(Lists, HybridTime), Error> {
+    let view = match (keys.iter().any(|list_key| SCANNED.contains(list_key)), timestamp) {
+        (true, Some(timestamp)) => return scan_lists(table.scan_at(timestamp, range_of(keys)), keys).await,
+        (true, None) => return scan_lists(table.scan(range_of(keys)).await?, keys).await,
+        (false, Some(timestamp)) => table.read_at(timestamp, stored(keys)).await?,
+        (false, None) => table.read(stored(keys)).await?,
+    };
+    Ok((lists(&view, keys.iter().copied()), view.moment()))
 }
 
 /// State shared by the clients of all processes.
@@ -46,7 +111,8 @@ pub(super) struct Plan {
     pub(super) appends: Vec<Key>,
     /// If true, the closure returns an error when the total length of the lists that it read is odd.
     pub(super) fails_if_odd: bool,
-    /// If true, the transaction deletes the keys that it appends to and that have an [`archive`].
+    /// If true, the transaction deletes the keys that it appends to and that have an [`archive`], and moves a row of
+    /// each scanned list that it appends to.
     pub(super) deletes: bool,
 }
 
@@ -67,9 +133,26 @@ impl Plan {
         Self { number, reads: Vec::new(), appends: appends.to_vec(), fails_if_odd: false, deletes: false }
     }
 
+    /// Scans the rows of a list, and appends to the list if the plan says so. Returns the list before the append.
+    async fn work_on_rows(&self, t: &mut Transaction, list_key: Key) -> Result<Vec<u32>, Error> {
+        let rows = t.scan(rows_of(list_key), usize::MAX).await?;
+        if self.appends.contains(&list_key) {
+            t.put(row_key(list_key, self.number, 0), (rows.len(), self.number))?;
+            if let Some(moved) = rows.first().filter(|_| self.deletes) {
+                t.delete(moved.key())?;
+                t.put(row_key(list_key, self.number, 1), moved.value::<(usize, u32)>()?)?;
+            }
+        }
+        Ok(list_of_rows(&rows))
+    }
+
     async fn work(&self, t: &mut Transaction) -> Result<Lists, Failure> {
         let mut read = Lists::new();
         for list_key in self.appends.iter().chain(&self.reads) {
+            if SCANNED.contains(list_key) {
+                read.insert(*list_key, self.work_on_rows(t, *list_key).await?);
+                continue;
+            }
             let mut newer: Vec<u32> = t.get(key(*list_key)).await?.unwrap_or_default();
             let mut older: Vec<u32> = Vec::new();
             if let Some(archive) = archive(*list_key) {
@@ -84,6 +167,12 @@ impl Plan {
                 }
                 None => t.put(key(*list_key), newer)?,
             }
+        }
+        // A second scan must not hide the inserts that the first scan has missed.
+        for list_key in
+            read.keys().filter(|list_key| SCANNED.contains(list_key) && self.number.is_multiple_of(3))
+        {
+            t.scan(rows_of(*list_key), usize::MAX).await?;
         }
         let is_odd = read.values().map(Vec::len).sum::<usize>() % 2 == 1;
         if self.fails_if_odd && is_odd { Err(Failure::Refusal(read)) } else { Ok(read) }
@@ -137,10 +226,12 @@ impl Client {
     }
 
     async fn act(&mut self) {
-        match self.random.below(10) {
-            0..=4 => self.transact().await,
-            5 => self.retry_or_look_up().await,
-            6..=7 => self.read(None).await,
+        match self.random.below(22) {
+            0..=9 => self.transact().await,
+            10 => self.burst().await,
+            11..=12 => self.retry_or_look_up().await,
+            13..=16 => self.read(None).await,
+            17 => self.read_held().await,
             _ => {
                 let age = self.random.below(40) as usize;
                 let earlier = self.shared_state().timestamps.iter().rev().nth(age).copied();
@@ -173,8 +264,22 @@ impl Client {
     }
 
     async fn transact(&mut self) {
-        let mut appends = self.some_keys(4);
+        let (plan, name) = self.plan(None);
+        self.attempt(plan, name).await;
+    }
+
+    /// Runs several transactions concurrently, which all append to the same key.
+    async fn burst(&mut self) {
+        let hot = *self.random.pick(&[0, 7]).unwrap();
+        let plans: Vec<_> = (0..self.random.between(2, 6)).map(|_| self.plan(Some(hot))).collect();
+        join_all(plans.into_iter().map(|(plan, name)| self.attempt(plan, name))).await;
+    }
+
+    /// Returns a random transaction, and records its start.
+    fn plan(&mut self, hot: Option<Key>) -> (Plan, Option<TransactionName>) {
+        let mut appends = self.some_keys(if hot.is_some() { 1 } else { 4 });
         let reads = appends.split_off(self.random.between(1, appends.len() as u64) as usize);
+        appends.extend(hot.filter(|hot| !appends.contains(hot)));
         let number = self.record_start(Some(self.process.stamp()), appends.clone());
         let plan = Plan {
             number,
@@ -185,7 +290,7 @@ impl Client {
         };
         let name = self.random.one_in(2).then(|| self.table.name(key(plan.appends[0])));
         self.shared_state().names.extend(name.clone().map(|name| (name, plan.clone())));
-        self.attempt(plan, name).await;
+        (plan, name)
     }
 
     async fn attempt(&self, plan: Plan, name: Option<TransactionName>) {
@@ -224,15 +329,20 @@ impl Client {
 
     async fn read(&mut self, timestamp: Option<HybridTime>) {
         let keys = if self.random.one_in(2) { self.some_keys(3) } else { (0..KEYS).collect() };
-        let names = stored(&keys);
         let number = self.record_start(timestamp.is_none().then(|| self.process.stamp()), Vec::new());
-        let view = match timestamp {
-            Some(timestamp) => self.table.read_at(timestamp, names).await,
-            None => self.table.read(names).await,
-        };
-        if let Ok(view) = view {
-            self.record_response(number, lists(&view, keys), Some(view.moment()));
-            self.shared_state().timestamps.push(view.moment());
+        if let Ok((lists, timestamp)) = read_lists(&self.table, &keys, timestamp).await {
+            self.record_response(number, lists, Some(timestamp));
+            self.shared_state().timestamps.push(timestamp);
+        }
+    }
+
+    /// Holds a timestamp, and scans at that timestamp when the history may have been collected.
+    async fn read_held(&mut self) {
+        let (keys, number) = (self.some_keys(3), self.record_start(Some(self.process.stamp()), Vec::new()));
+        let Ok(hold) = self.table.hold(range_of(&keys)).await else { return };
+        self.process.sleep(self.pause_max * self.random.below(6) as u32).await;
+        if let Ok((lists, timestamp)) = scan_lists(hold.scan(), &keys).await {
+            self.record_response(number, lists, Some(timestamp));
         }
     }
 }

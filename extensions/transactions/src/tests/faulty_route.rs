@@ -12,6 +12,7 @@ use quorate_partitions::{Error, Span};
 use testkit::Random;
 use testkit::hosts::Process;
 
+use crate::TableConfig;
 use crate::protocol::{Answer, Command, Query, Reply, Resolution, Step};
 use crate::route::{Freshness, Route};
 
@@ -55,6 +56,42 @@ impl Phase {
     }
 }
 
+/// A mechanism that the random runs must reach.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Mechanism {
+    RangeLock,
+    /// A commit that validates a value from the previous turn.
+    InheritedValue,
+    /// A turn on a key in a secondary partition.
+    TicketInPrepare,
+    TicketExpiry,
+    Hold,
+    /// A collection for the memory limit of a host.
+    Trim,
+}
+
+impl Mechanism {
+    pub(super) const ALL: [Self; 6] = [
+        Self::RangeLock,
+        Self::InheritedValue,
+        Self::TicketInPrepare,
+        Self::TicketExpiry,
+        Self::Hold,
+        Self::Trim,
+    ];
+
+    fn is_in(self, Command { step, limits, .. }: &Command) -> bool {
+        match (self, step) {
+            (Self::RangeLock, Step::PrepareIf { conditions, .. }) => !conditions.ranges.is_empty(),
+            (Self::InheritedValue, Step::CommitIf { conditions, .. }) => !conditions.values.is_empty(),
+            (Self::TicketInPrepare, Step::PrepareIf { conditions, .. }) => !conditions.tickets.is_empty(),
+            (Self::TicketExpiry, Step::ExpireTickets { .. }) | (Self::Hold, Step::Hold { .. }) => true,
+            (Self::Trim, _) => limits.history_bytes_max < TableConfig::default().history_bytes_max,
+            _ => false,
+        }
+    }
+}
+
 type Script = Box<dyn FnMut(&Command) -> Option<CommandFault> + Send>;
 
 /// Fault settings and statistics, shared by the routes of all processes.
@@ -74,6 +111,11 @@ pub(super) struct CommandFaults {
     pub(super) last_primary: Option<Bytes>,
     /// The random faults injected so far, by phase.
     pub(super) injected: BTreeSet<(Phase, CommandFault)>,
+    pub(super) mechanisms: BTreeSet<Mechanism>,
+    /// If true, commands of version 1 are refused, as by a group that has a member of version 0.
+    pub(super) is_version_0: bool,
+    /// Number of commands that were refused for their version.
+    pub(super) refused: usize,
 }
 
 /// A wrapper that injects faults into the commands of one process.
@@ -90,6 +132,7 @@ impl FaultyRoute {
         let (mut command_faults, mut random) =
             (self.command_faults.lock().unwrap(), self.random.lock().unwrap());
         command_faults.sent += 1;
+        command_faults.mechanisms.extend(Mechanism::ALL.into_iter().filter(|it| it.is_in(command)));
         if let Step::Prepare { attempt, .. }
         | Step::PrepareIf { attempt, .. }
         | Step::Commit { attempt, .. }
@@ -158,6 +201,10 @@ impl Route for FaultyRoute {
     }
 
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<Reply, Error>> {
+        if command.step.version() > 0 && self.command_faults.lock().unwrap().is_version_0 {
+            self.command_faults.lock().unwrap().refused += 1;
+            return async { Err(Error::Refused { reason: "the command needs version 1".into() }) }.boxed();
+        }
         let Some(fault) = self.choose_fault(&command) else { return self.route.propose(command) };
         async move {
             let delay = |command| self.command_faults.lock().unwrap().late.push(command);

@@ -2,7 +2,7 @@
 //!
 //! Every key holds a list, to which a transaction appends its number. The final read therefore gives the write order of each key, and
 //! every other read has a position in that order. The checkers use nothing else of the table. Some keys are occasionally deleted, and
-//! their lists continue from another key: see `clients`.
+//! their lists continue from another key. Other lists have a row for each number, and are read by scans: see `clients`.
 
 use std::collections::BTreeMap;
 
@@ -11,6 +11,9 @@ use crate::HybridTime;
 pub(super) type Key = u8;
 pub(super) type Lists = BTreeMap<Key, Vec<u32>>;
 
+/// The keys whose lists have a row for each number.
+pub(super) const SCANNED: [Key; 2] = [5, 9];
+
 /// A guarantee of the table that the checkers verify.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Property {
@@ -18,6 +21,8 @@ pub(super) enum Property {
     Once,
     /// An acknowledged commit is in every partition, and a rejected transaction in none. Any other transaction is in all or none.
     Atomic,
+    /// A transaction that scans a range and inserts into it has seen every earlier insert.
+    NoPhantoms,
     /// A serial order exists in which every operation reads the same values.
     Serializable,
     /// A current read includes every commit that was acknowledged before the read began.
@@ -28,6 +33,8 @@ pub(super) enum Property {
     RealTime,
     /// After the faults end, transactions commit again, and no locks or garbage remain.
     Recovers,
+    /// Without faults, every transaction on a hot key commits, including a long transaction.
+    Progress,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -68,6 +75,7 @@ impl History {
     /// Checks the history. `last` holds all keys, read after all operations ended.
     pub(super) fn check(&self, last: &Lists, in_real_time: bool) -> Result<(), Violation> {
         self.check_outcomes(last)?;
+        self.check_phantoms(last)?;
         let mut successors = self.dependencies(last)?;
         require_order(&successors, Property::Serializable)?;
         self.check_views(last)?;
@@ -106,6 +114,22 @@ impl History {
                 message,
             )?;
             require(is_nowhere || !operation.is_denied, Property::Atomic, message)?;
+        }
+        Ok(())
+    }
+
+    fn check_phantoms(&self, last: &Lists) -> Result<(), Violation> {
+        for (number, operation, response) in self.responded() {
+            for key in operation.appends.iter().filter(|key| SCANNED.contains(key)) {
+                let earlier = last[key].iter().take_while(|found| **found != number);
+                let message = || {
+                    format!(
+                        "{number} scanned {:?} in {key}, which became {:?}",
+                        response.read[key], last[key]
+                    )
+                };
+                require(earlier.eq(&response.read[key]), Property::NoPhantoms, message)?;
+            }
         }
         Ok(())
     }

@@ -6,15 +6,20 @@ mod blind_writes;
 mod bugs;
 mod clients;
 mod clocks;
+mod contention;
 mod faulty_route;
 #[path = "../../../../tests/groups/files.rs"]
 mod files;
 mod history;
 mod lagging;
+mod lock_recovery;
+mod memory;
 mod model;
 #[path = "../../../partitions/src/tests/nemesis.rs"]
 mod nemesis;
+mod progress;
 mod remote;
+mod scans;
 mod scripted;
 mod segment_rotation;
 mod sweeping;
@@ -25,13 +30,21 @@ use std::ops::Range;
 
 use quorate_partitions::{Map, Partition, Partitions};
 
-use self::faulty_route::{CommandFault, Phase};
+use self::faulty_route::{CommandFault, Mechanism, Phase};
 use self::nemesis::assert_all_occur;
 use self::world::{Backend, Report, Scenario, World, simulate};
 
 fn scenario(backend: Backend, seed: u64) -> Scenario {
     let clocks_exceed_bound = backend != Backend::Model && seed % 4 == 3;
-    Scenario { backend, seed, is_bounded: seed % 2 == 1, is_hashed: seed % 5 == 2, clocks_exceed_bound }
+    let (is_bounded, is_hashed, retention_bytes_max) =
+        (seed % 2 == 1, seed % 5 == 2, (seed % 3 == 1).then_some(8 << 10));
+    Scenario {
+        is_bounded,
+        is_hashed,
+        clocks_exceed_bound,
+        retention_bytes_max,
+        ..Scenario::new(backend, seed)
+    }
 }
 
 fn run_checked(scenario: Scenario) -> Report {
@@ -66,6 +79,10 @@ fn check_properties_on_model(seeds: Range<u64>) {
     let injected: BTreeSet<_> = reports.iter().flat_map(|report| &report.command_faults).collect();
     for pair in Phase::ALL.into_iter().flat_map(|phase| CommandFault::ALL.map(|fault| (phase, fault))) {
         assert!(reports.len() == 1 || injected.contains(&pair), "{pair:?} has not occurred");
+    }
+    for mechanism in Mechanism::ALL {
+        let is_reached = reports.iter().any(|report| report.mechanisms.contains(&mechanism));
+        assert!(reports.len() == 1 || is_reached, "{mechanism:?} was not reached");
     }
 }
 

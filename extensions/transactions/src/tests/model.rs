@@ -76,6 +76,11 @@ impl Model {
         self.0.lock().unwrap().get_mut(&start).unwrap().ahead_ms = ahead_ms;
     }
 
+    /// Returns the current state of each group.
+    pub(super) fn tablets(&self) -> Vec<Tablet> {
+        self.0.lock().unwrap().values().map(|group| group.tablet.clone()).collect()
+    }
+
     fn starts(&self) -> Vec<Bytes> {
         self.0.lock().unwrap().keys().cloned().collect()
     }
@@ -86,12 +91,13 @@ impl Model {
 
     pub(super) fn route(&self, process: &Process) -> ModelRoute {
         let (map, random) = (Mutex::new(self.starts()), Mutex::new(process.random("route")));
-        ModelRoute { model: self.clone(), process: process.clone(), map, random }
+        ModelRoute { model: self.clone(), host: process.id(), process: process.clone(), map, random }
     }
 }
 
 pub(super) struct ModelRoute {
     model: Model,
+    host: NodeId,
     process: Process,
     /// The first keys of the groups. Refreshed only after a routing error.
     map: Mutex<Vec<Bytes>>,
@@ -99,6 +105,11 @@ pub(super) struct ModelRoute {
 }
 
 impl ModelRoute {
+    /// Makes the route report `host` as its host.
+    pub(super) fn on_host(self, host: NodeId) -> Self {
+        Self { host, ..self }
+    }
+
     fn below(&self, end: u64) -> u64 {
         self.random.lock().unwrap().below(end)
     }
@@ -142,11 +153,16 @@ impl Route for ModelRoute {
     }
 
     fn hosted(&self) -> Option<(NodeId, Vec<Bytes>)> {
-        Some((self.process.id(), self.model.starts()))
+        Some((self.host, self.model.starts()))
     }
 
     fn led(&self) -> Vec<Bytes> {
-        self.model.starts().into_iter().skip(self.process.id().0 as usize - 1).step_by(4).collect()
+        let groups = self.model.0.lock().unwrap();
+        let assigned = groups.iter().skip(self.process.id().0 as usize - 1).step_by(4);
+        assigned
+            .filter(|(_, group)| group.stalled_until <= self.process.now())
+            .map(|(start, _)| start.clone())
+            .collect()
     }
 
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<Reply, Error>> {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use consensus_api::{Engine, NodeId};
+use consensus_api::{Engine, NodeId, Queryable};
 use node::{Choice, Host, NodeConfig};
 use quorate::{MultiPaxos, Raft};
 use quorate_partitions::Partitions;
@@ -14,15 +14,16 @@ use storage_file::simulated::SimulatedDisk;
 use testkit::Random;
 use testkit::hosts::{Boot, BootError, Fault, Process, Setup, Simulation};
 
-use super::clients::{Client, ClientState, KEYS, key, lists, stored};
-use super::faulty_route::{CommandFault, CommandFaults, FaultyRoute, Phase};
+use super::clients::{Client, ClientState, KEYS, key, read_lists, row_key};
+use super::faulty_route::{CommandFault, CommandFaults, FaultyRoute, Mechanism, Phase};
 use super::files::Files;
-use super::history::{Key, Lists, Property, Violation, require};
+use super::history::{Key, Lists, Property, SCANNED, Violation, require};
 use super::model::Model;
 use super::nemesis::{FaultKinds, FaultState, HostProgram, Nemesis};
+use super::progress::check_progress;
 use crate::protocol::{Answer, Leftovers, Query};
 use crate::route::{Freshness, Route, Router};
-use crate::{Error, Table, TableConfig, Tablet};
+use crate::{Error, Table, TableConfig, Tablet, TabletStatus};
 
 pub(super) const HOSTS: u64 = 4;
 /// The initial partition boundaries.
@@ -49,6 +50,10 @@ pub(super) struct Scenario {
     pub(super) is_hashed: bool,
     /// If true, clocks exceed the bound that they report. Real-time order is not guaranteed then.
     pub(super) clocks_exceed_bound: bool,
+    /// The `host_retention_bytes_max` of the tables, if it is not the default.
+    pub(super) retention_bytes_max: Option<u64>,
+    /// The factor by which history and outcomes are kept for longer than usual.
+    pub(super) retention_factor: u32,
 }
 
 /// Statistics of a run.
@@ -58,6 +63,7 @@ pub(super) struct Report {
     pub(super) commits: usize,
     pub(super) fault_kinds: FaultKinds,
     pub(super) command_faults: BTreeSet<(Phase, CommandFault)>,
+    pub(super) mechanisms: BTreeSet<Mechanism>,
     /// Number of times that a primary's leader was killed during a transaction.
     pub(super) primaries_killed: usize,
     /// Number of times that a clock was set beyond its bound.
@@ -97,7 +103,7 @@ impl HostProgram for App {
 pub(super) struct World {
     pub(super) sim: Simulation<App>,
     pub(super) model: Model,
-    scenario: Scenario,
+    pub(super) scenario: Scenario,
     pub(super) shared_state: Arc<Mutex<ClientState>>,
     command_faults: Arc<Mutex<CommandFaults>>,
     pub(super) fault_state: FaultState,
@@ -135,7 +141,15 @@ async fn open<E: Engine + Choice>(
 
 impl Scenario {
     pub(super) const fn new(backend: Backend, seed: u64) -> Self {
-        Self { backend, seed, is_bounded: false, is_hashed: false, clocks_exceed_bound: false }
+        Self {
+            backend,
+            seed,
+            is_bounded: false,
+            is_hashed: false,
+            clocks_exceed_bound: false,
+            retention_bytes_max: None,
+            retention_factor: 1,
+        }
     }
 
     /// Returns the unit of all durations in a run. It is shorter on the model, which has no elections.
@@ -144,11 +158,14 @@ impl Scenario {
     }
 
     pub(super) fn config(self) -> TableConfig {
-        TableConfig::default()
+        let (config, retention) = (TableConfig::default(), self.time_unit() * self.retention_factor);
+        let bytes_max = self.retention_bytes_max.unwrap_or(config.host_retention_bytes_max);
+        config
             .lock_timeout(self.time_unit())
             .request_deadline(self.time_unit() * 8)
-            .outcome_retention(self.time_unit() * 10)
-            .history_retention(self.time_unit() * 3)
+            .outcome_retention(retention * 10)
+            .history_retention(retention * 3)
+            .host_retention_bytes_max(bytes_max)
             .clock_bound_wait(self.is_bounded)
     }
 }
@@ -227,13 +244,26 @@ impl World {
 
     pub(super) fn read(&mut self, host: u64, keys: impl IntoIterator<Item = Key>) -> Result<Lists, Error> {
         let keys: Vec<Key> = keys.into_iter().collect();
-        let names = stored(&keys);
-        self.on(host, |app| async move { Ok(lists(&app.table.read(names).await?, keys)) })
+        self.on(host, |app| async move { Ok(read_lists(&app.table, &keys, None).await?.0) })
+    }
+
+    /// Returns the status of each partition of the model.
+    pub(super) fn statuses(&self) -> Vec<TabletStatus> {
+        let now = self.sim.app(1).unwrap().table.now().wall();
+        let status = |tablet: Tablet| match tablet.query(Query::Usage { key: bytes::Bytes::new(), now }) {
+            Answer::Usage(usage) => usage.status,
+            other => panic!("{other:?}"),
+        };
+        self.model.tablets().into_iter().map(status).collect()
     }
 
     /// Returns the unfinished work in the partition of a key, or `None` if the partition does not respond.
     pub(super) fn leftovers(&mut self, host: u64, list_key: Key) -> Option<Leftovers> {
-        let query = Query::Leftovers(key(list_key).to_vec().into());
+        self.leftovers_at(host, key(list_key).to_vec())
+    }
+
+    fn leftovers_at(&mut self, host: u64, key: Vec<u8>) -> Option<Leftovers> {
+        let query = Query::Leftovers(key.into());
         match self.on(host, |app| async move { app.route.query(query, Freshness::Linearizable).await }) {
             Ok(Answer::Leftovers(leftovers)) => Some(leftovers),
             _ => None,
@@ -269,7 +299,7 @@ impl World {
         }
         let (random, command_faults) = (&mut self.random, &self.command_faults);
         let meanwhile = |sim: &mut Simulation<App>| {
-            let (at, host) = (key(random.below(KEYS.into()) as Key), random.between(1, HOSTS));
+            let (at, host) = (random.pick(&split_keys()).unwrap().clone(), random.between(1, HOSTS));
             match random.below(8) {
                 0 | 1 => drop(sim.spawn(host, async move |app, _| app.partitions?.split(&at[..]).await.ok())),
                 2 => drop(sim.spawn(host, async move |app, _| move_some_replica(app.partitions?, &at).await)),
@@ -293,7 +323,7 @@ impl World {
         let time_unit = self.scenario.time_unit();
         self.sim.run_for(time_unit * self.random.below(2000) as u32 / 1000);
         // The seeds in `bugs.rs` depend on each of these draws.
-        let (at, _) = (key(self.random.below(KEYS.into()) as Key), self.random.between(1, HOSTS));
+        let (at, _) = (self.random.pick(&split_keys()).unwrap().clone(), self.random.between(1, HOSTS));
         match self.random.below(12) {
             0..=1 => {
                 self.sim.inject(*self.random.pick(&[Fault::Kill, Fault::Pause, Fault::WallJump]).unwrap());
@@ -309,7 +339,7 @@ impl World {
         let time_unit = self.scenario.time_unit();
         self.command_faults().one_in = 0;
         self.sim.stop_faults();
-        (0..KEYS).for_each(|it| self.model.stall(&key(it), Duration::ZERO));
+        split_keys().iter().for_each(|key| self.model.stall(key, Duration::ZERO));
         let (shared_state, commits) = (self.shared_state.clone(), |shared_state: &Mutex<ClientState>| {
             shared_state.lock().unwrap().history.commits()
         });
@@ -325,8 +355,12 @@ impl World {
         let mut left = None;
         let is_clean = (0..RECOVERY_UNITS_MAX / 4).any(|_| {
             self.sim.run_for(time_unit * 4);
-            left = (0..KEYS).map(|it| self.leftovers(1, it)).find(|left| *left != Some(Leftovers::default()));
-            left.is_none() && self.command_faults().late.is_empty()
+            left = split_keys()
+                .into_iter()
+                .map(|key| self.leftovers_at(1, key))
+                .find(|left| *left != Some(Leftovers::default()));
+            let is_idle = |status: &TabletStatus| status.queued + status.held_bytes == 0;
+            left.is_none() && self.command_faults().late.is_empty() && self.statuses().iter().all(is_idle)
         });
         let last = self.read(1, 0..KEYS).map_err(|error| Violation(Property::Recovers, error.to_string()))?;
         if self.scenario.clocks_exceed_bound {
@@ -334,8 +368,16 @@ impl World {
         }
         shared_state.lock().unwrap().history.check(&last, self.scenario.is_bounded)?;
         require(is_clean, Property::Recovers, || format!("this is left behind: {left:?}"))?;
+        check_progress(self, self.scenario)?;
         Ok(commits(&shared_state))
     }
+}
+
+/// Returns the keys at which partitions are split: the key of each list, and keys between the rows of the scanned lists.
+fn split_keys() -> Vec<Vec<u8>> {
+    let between_rows =
+        SCANNED.into_iter().flat_map(|list_key| [1, 3].map(|number| row_key(list_key, number, 0)));
+    (0..KEYS).map(|list_key| key(list_key).to_vec()).chain(between_rows).collect()
 }
 
 /// Recovery timeout in time units. A clock may have been ahead by the allowed 10 seconds, which are 200 units of the model.
@@ -411,5 +453,6 @@ pub(super) fn simulate(scenario: Scenario) -> Result<Report, Violation> {
     world.start_clients(8);
     let report = world.run_with_faults(30);
     let command_faults = world.command_faults().injected.clone();
-    Ok(Report { commits: world.finish_and_check()?, command_faults, ..report })
+    let mechanisms = world.command_faults().mechanisms.clone();
+    Ok(Report { commits: world.finish_and_check()?, command_faults, mechanisms, ..report })
 }

@@ -1,0 +1,181 @@
+//! Tests of hot keys. Durations are in simulated time, so they do not depend on the machine.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures::future::join_all;
+
+use super::progress::{HOT, abandon_ticket, increment};
+use super::scripted::{SECOND, world};
+use super::world::{Backend, HOSTS, World};
+use crate::{Error, Table};
+
+/// The result of a transaction, with its client and the time at which it ended.
+type Ended = (u64, Result<u64, Error>, Duration);
+
+/// Runs `rounds` transactions on each of `clients`, which are spread over the hosts. `keys` receives the client and the round. Returns the
+/// results in the order in which they ended, with times since the start.
+fn run_clients(
+    world: &mut World,
+    clients: u64,
+    rounds: u64,
+    duration: Duration,
+    keys: fn(u64, u64) -> Vec<String>,
+) -> Vec<Ended> {
+    let (results, start) = (Arc::new(Mutex::new(Vec::new())), world.sim.now());
+    for client in 0..clients {
+        let results = results.clone();
+        world.sim.spawn(client % HOSTS + 1, async move |app, process| {
+            for round in 0..rounds {
+                let keys = keys(client, round);
+                let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
+                let result = increment(&app.table, &process, &keys, duration).await;
+                results.lock().unwrap().push((client, result, process.now().saturating_sub(start)));
+            }
+        });
+    }
+    assert!(world.sim.run_until(100 * SECOND, |_| results.lock().unwrap().len() as u64 == clients * rounds));
+    results.lock().unwrap().clone()
+}
+
+fn transfer(client: u64, round: u64) -> Vec<String> {
+    vec![HOT.to_owned(), format!("z{}", (client * 31 + round * 7) % 200)]
+}
+
+fn only_hot(_: u64, _: u64) -> Vec<String> {
+    vec![HOT.to_owned()]
+}
+
+/// Asserts that the committed transactions have read consecutive values. Returns their number.
+fn assert_serial(results: &[Ended]) -> usize {
+    let mut counts: Vec<u64> = results.iter().filter_map(|(_, result, _)| result.clone().ok()).collect();
+    counts.sort_unstable();
+    assert!(counts.windows(2).all(|two| two[0] + 1 == two[1]), "{counts:?}");
+    counts.len()
+}
+
+#[test]
+pub(super) fn hot_key_with_120_clients_is_fair_and_not_slower_than_1_client() {
+    let mut world = world(Backend::Raft);
+    let alone = run_clients(&mut world, 1, 20, Duration::ZERO, transfer)[19].2 / 20;
+    let results = run_clients(&mut world, 120, 4, Duration::ZERO, transfer);
+    assert_eq!(assert_serial(&results), 480);
+    let contended = results[479].2 / 480;
+    println!("a transaction takes {alone:?} with 1 client, and {contended:?} with 120");
+    assert!(contended <= alone);
+    // No client finishes all 4 transactions before every client has finished 1.
+    let nth_of = |client, n| results.iter().enumerate().filter(|(_, it)| it.0 == client).nth(n).unwrap().0;
+    assert!((0..120).map(|client| nth_of(client, 0)).max() < (0..120).map(|client| nth_of(client, 3)).min());
+}
+
+#[test]
+fn hot_keys_in_opposite_orders_do_not_deadlock() {
+    let keys = |client, round| {
+        let mut keys = [HOT, "e-hot", "z-hot"].map(str::to_owned).to_vec();
+        keys[1..].rotate_left((client % 2) as usize);
+        keys.truncate(2 + (round % 2) as usize);
+        keys.reverse();
+        keys
+    };
+    let results = run_clients(&mut world(Backend::Raft), 16, 3, Duration::ZERO, keys);
+    assert!(results.iter().all(|(_, result, _)| result.is_ok()), "{results:?}");
+}
+
+#[test]
+fn hot_key_with_a_coordinator_for_each_client_commits_all() {
+    let mut world = world(Backend::Model);
+    let (model, config) = (world.model.clone(), world.scenario.config());
+    let results = world.sim.call(1, async move |_, process| {
+        let client = async |client: u64| {
+            let config = config
+                .clone()
+                .seed(Some(client))
+                .request_deadline(10 * SECOND)
+                .outcome_retention(20 * SECOND);
+            let table =
+                Table::start(Box::new(model.route(&process)), Arc::new(process.clock()), config).unwrap();
+            let mut results = Vec::new();
+            for _ in 0..3 {
+                results.push((
+                    client,
+                    increment(&table, &process, &[HOT], Duration::ZERO).await,
+                    process.now(),
+                ));
+            }
+            results
+        };
+        join_all((0..16).map(client)).await.concat()
+    });
+    assert_eq!(assert_serial(&results.unwrap()), 48);
+}
+
+#[test]
+fn overloaded_hot_key_keeps_committing_and_reports_only_conflicts() {
+    let mut world = world(Backend::Raft);
+    let duration = Duration::from_millis(200);
+    let results = run_clients(&mut world, 40, 2, duration, only_hot);
+    let failures: Vec<_> = results.iter().filter_map(|(_, result, _)| result.clone().err()).collect();
+    assert!(!failures.is_empty() && failures.iter().all(|error| *error == Error::Conflict), "{failures:?}");
+    let capacity = results[79].2.as_millis() / duration.as_millis();
+    assert!(assert_serial(&results) as u128 > capacity / 2, "{} failures", failures.len());
+}
+
+#[test]
+fn dead_tickets_delay_a_key_for_bounded_time() {
+    let mut world = world(Backend::Raft);
+    (0..20).for_each(|ticket| abandon_ticket(&mut world, ticket));
+    let (_, result, took) = run_clients(&mut world, 1, 1, Duration::ZERO, only_hot).remove(0);
+    assert_eq!(result, Ok(0));
+    assert!(took < world.scenario.time_unit() * 5 / 2, "{took:?}");
+}
+
+#[test]
+fn hung_closure_loses_its_turn() {
+    let mut world = world(Backend::Raft);
+    abandon_ticket(&mut world, 1);
+    world.sim.spawn(1, async |app, _| {
+        let runs = Mutex::new(0);
+        let work = app.table.transact(async |t| {
+            *runs.lock().unwrap() += 1;
+            if *runs.lock().unwrap() > 1 {
+                std::future::pending::<()>().await;
+            }
+            t.put(HOT, 99_u64)
+        });
+        work.await
+    });
+    world.sim.run_for(SECOND / 4);
+    assert_eq!(assert_serial(&run_clients(&mut world, 8, 1, Duration::ZERO, only_hot)), 8);
+}
+
+#[test]
+fn closure_beyond_deadline_times_out_and_writes_nothing() {
+    let mut world = world(Backend::Raft);
+    let duration = world.scenario.config().request_deadline + SECOND;
+    assert_eq!(run_clients(&mut world, 1, 1, duration, only_hot)[0].1, Err(Error::TimedOut));
+    assert_eq!(run_clients(&mut world, 1, 1, Duration::ZERO, only_hot)[0].1, Ok(0));
+}
+
+#[test]
+fn hot_key_in_unavailable_partition_reports_unavailable() {
+    let mut world = world(Backend::Model);
+    abandon_ticket(&mut world, 1);
+    let model = world.model.clone();
+    world.sim.spawn(1, async move |_, process| {
+        process.sleep(Duration::from_millis(45)).await;
+        model.stall(HOT.as_bytes(), Duration::MAX);
+    });
+    let results = run_clients(&mut world, 8, 1, Duration::ZERO, only_hot);
+    assert!(
+        results.iter().all(|(_, result, _)| matches!(result, Err(Error::Unavailable { .. }))),
+        "{results:?}"
+    );
+}
+
+#[test]
+fn hot_key_before_agreement_on_version_1_commits_without_queue() {
+    let mut world = world(Backend::Raft);
+    world.command_faults().is_version_0 = true;
+    assert_eq!(assert_serial(&run_clients(&mut world, 8, 2, Duration::ZERO, transfer)), 16);
+    assert!(world.command_faults().refused > 0);
+}
