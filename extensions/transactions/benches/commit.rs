@@ -5,17 +5,20 @@
 //!
 //! Run `cargo bench -p quorate-transactions --bench commit`; `-- --short` is a smoke test. The workloads are interleaved in short slices,
 //! so that other load on the machine slows all of them equally. Every client runs on the host that leads its groups.
+//!
+//! The last table compares 120 clients on a hot key with 1 client. `-- --hot-key` runs only that part.
 
 use std::error::Error;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use client::{ClientAccess, Permission};
 use consensus_api::Prng;
 use futures::future::{join_all, try_join_all};
 use imbl::OrdMap;
 use quorate::host::SharedFileLog;
 use quorate::{ApplyContext, Host, Node, Queryable, Raft, StateMachine, Tcp, snapshot_with_serde};
-use quorate_partitions::{Partition, Partitions, Span};
+use quorate_partitions::{Partition, Partitions, RemotePartitions, Span};
 use quorate_transactions::{Table, TableConfig, Tablet};
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +28,8 @@ const HOSTS: [u64; 3] = [1, 2, 3];
 /// Number of groups of each kind that the clients' host leads.
 const GROUPS: usize = 8;
 const WIDTHS: [usize; 4] = [1, 2, 4, GROUPS];
+/// Number of clients that compete for a hot key.
+const CONTENDERS: usize = 120;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Counter(u64);
@@ -120,12 +125,16 @@ impl Work {
         Ok(())
     }
 
-    async fn repeat(self, duration: Duration) -> Result<Vec<Duration>> {
+    /// Returns the latency of each operation; `None` if it has ended with a conflict.
+    async fn repeat(self, duration: Duration) -> Result<Vec<Option<Duration>>> {
         let (start, mut latencies) = (Instant::now(), Vec::new());
         while latencies.is_empty() || start.elapsed() < duration {
             let began = Instant::now();
-            self.once().await?;
-            latencies.push(began.elapsed());
+            latencies.push(match self.once().await {
+                Ok(()) => Some(began.elapsed()),
+                Err(error) if error.downcast_ref() == Some(&quorate_transactions::Error::Conflict) => None,
+                Err(error) => return Err(error),
+            });
         }
         Ok(latencies)
     }
@@ -135,12 +144,18 @@ impl Work {
 struct Series {
     clients: Vec<Work>,
     latencies: Vec<Duration>,
+    conflicts: usize,
     took: Duration,
 }
 
 impl Series {
     fn of(clients: impl IntoIterator<Item = Work>) -> Self {
-        Self { clients: clients.into_iter().collect(), latencies: Vec::new(), took: Duration::ZERO }
+        Self {
+            clients: clients.into_iter().collect(),
+            latencies: Vec::new(),
+            conflicts: 0,
+            took: Duration::ZERO,
+        }
     }
 
     async fn slice(&mut self, duration: Duration) -> Result<()> {
@@ -148,14 +163,18 @@ impl Series {
         for latencies in
             try_join_all(self.clients.iter().map(|work| tokio::spawn(work.clone().repeat(duration)))).await?
         {
-            self.latencies.extend(latencies?);
+            let latencies = latencies?;
+            self.conflicts += latencies.iter().filter(|latency| latency.is_none()).count();
+            self.latencies.extend(latencies.into_iter().flatten());
         }
         self.took += start.elapsed();
         Ok(())
     }
 
     fn millis(&self, percentile: usize) -> f64 {
-        self.latencies[self.latencies.len() * percentile / 100].as_secs_f64() * 1e3
+        self.latencies
+            .get(self.latencies.len() * percentile / 100)
+            .map_or(f64::NAN, |it| it.as_secs_f64() * 1e3)
     }
 
     fn rate(&self) -> f64 {
@@ -215,6 +234,42 @@ async fn collecting(tablets: &Partitions<Tablet>, keys: &[String], is_short: boo
     Ok(work)
 }
 
+/// Compares [`CONTENDERS`] clients that increment a hot key with 1 client on each of the same tables in turn.
+async fn hot_key(tables: &[Table], hot: &str, rounds: usize, slice_ms: u64) -> Result<()> {
+    let access = ClientAccess::default().anonymous(Permission::Write);
+    let listeners =
+        try_join_all(tables.iter().map(|table| table.listen("127.0.0.1:0", access.clone()))).await?;
+    let mut remotes = Vec::new();
+    for _ in 0..CONTENDERS {
+        let addresses = listeners.iter().map(|listener| listener.local_addr().to_string());
+        remotes.push(Table::remote(RemotePartitions::builder("bench", addresses).connect().await?)?);
+    }
+    println!(
+        "\n| hot key, clients in | transaction | 1 client, per s | {CONTENDERS} clients, per s | ratio | conflicts |"
+    );
+    println!("|---|---|---|---|---|---|");
+    for (place, tables) in
+        [("3 hosts", tables), ("3 remote tables", &remotes[..3]), ("a remote table each", &remotes)]
+    {
+        for (kind, key_count) in [("transfer", 2), ("counter", 1)] {
+            let work = |client: usize| {
+                let keys = [hot.to_owned(), format!("payee/{client}")];
+                Work::Count(tables[client % tables.len()].clone(), keys[..key_count].to_vec())
+            };
+            let mut singles = [0, 1, 2].map(|client| Series::of([work(client)]));
+            let mut contended = Series::of((0..CONTENDERS).map(work));
+            run_interleaved(singles.iter_mut().chain([&mut contended]).collect(), rounds, slice_ms).await?;
+            let (alone, rate) = (singles.iter().map(Series::rate).sum::<f64>() / 3.0, contended.rate());
+            println!(
+                "| {place} | {kind} | {alone:.0} | {rate:.0} | {:.2} | {} |",
+                rate / alone,
+                contended.conflicts
+            );
+        }
+    }
+    Ok(())
+}
+
 #[tokio::main]
 async fn main() -> Result<()> {
     // `cargo test --all-targets` runs it without `--bench`.
@@ -248,9 +303,14 @@ async fn main() -> Result<()> {
     .map(|(kind, work)| (kind, Series::of([work])));
     let mut writes = WIDTHS.map(|width| Series::of(plain_keys[..width].chunks(1).map(write)));
     let mut transactions = WIDTHS.map(|width| Series::of(keys[..width].chunks(1).map(count)));
-    run_interleaved(singles.iter_mut().map(|(_, series)| series).collect(), rounds, slice).await?;
-    run_interleaved(writes.iter_mut().chain(&mut transactions).collect(), rounds.div_ceil(3), slice).await?;
-    report(&singles, &writes, &transactions);
+    if !has("--hot-key") {
+        run_interleaved(singles.iter_mut().map(|(_, series)| series).collect(), rounds, slice).await?;
+        run_interleaved(writes.iter_mut().chain(&mut transactions).collect(), rounds.div_ceil(3), slice)
+            .await?;
+        report(&singles, &writes, &transactions);
+    }
+    let (rounds, slice) = if is_short { (1, slice) } else { (2, 1000) };
+    hot_key(&tables, &keys[7], rounds, slice).await?;
 
     join_all(tablets.iter().map(Partitions::shutdown)).await;
     join_all(values.iter().map(Partitions::shutdown)).await;
