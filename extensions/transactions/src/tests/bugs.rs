@@ -15,7 +15,7 @@ const ON_THE_MODEL: [Bug; 27] = [
     ("coordinator/no-clock-bound-wait", Property::Fresh, 1),
     ("coordinator/nobody-sweeps", Property::Recovers, 0),
     ("coordinator/own-commit-time-ignored", Property::Moments, 0),
-    ("coordinator/reader-does-not-wait", Property::RealTime, 17),
+    ("coordinator/reader-does-not-wait", Property::RealTime, 217),
     ("coordinator/silence-taken-for-abort", Property::Atomic, 1),
     ("coordinator/undecided-taken-for-aborted", Property::Atomic, 0),
     ("holds/version-not-kept", Property::Serializable, 2),
