@@ -17,6 +17,9 @@ use super::{more_seeds, scenario};
 use crate::Entry;
 use crate::backup::timestamp_of;
 
+/// For each backup, whether it is complete.
+type Results = Vec<Result<(), Error>>;
+
 /// Takes a backup into an output that accepts 16 bytes for each `pause`.
 async fn take(app: &App, process: &Process, pause: Duration) -> Result<(Summary, Vec<u8>), Error> {
     let (to, mut from) = duplex(16);
@@ -43,16 +46,16 @@ fn lists_in(backup: &[u8]) -> Lists {
     lists_of_entries(&entries, 0..KEYS)
 }
 
-/// Takes backups, and records each as a read of all keys, so that the checkers of reads apply. Counts the complete backups.
+/// Takes backups, and records each as a read of all keys, so that the checkers of reads apply. Records the result of each backup.
 async fn take_repeatedly(
     app: App,
     process: Process,
     state: Arc<Mutex<ClientState>>,
-    count: Arc<Mutex<usize>>,
+    results: Arc<Mutex<Results>>,
 ) {
     while !state.lock().unwrap().is_over {
         let began = Some(process.stamp());
-        if let Ok((summary, bytes)) = take(&app, &process, Duration::from_millis(100)).await {
+        let result = take(&app, &process, Duration::from_millis(200)).await.map(|(summary, bytes)| {
             let response = Response {
                 ended: process.stamp(),
                 read: lists_in(&bytes),
@@ -63,20 +66,20 @@ async fn take_repeatedly(
                 responses: vec![response],
                 ..Operation::default()
             });
-            *count.lock().unwrap() += 1;
-        }
+        });
+        results.lock().unwrap().push(result);
         process.sleep(Duration::from_secs(1)).await;
     }
 }
 
-/// Runs clients and backups, and checks all properties. Returns the number of complete backups.
-fn simulate(scenario: Scenario, has_faults: bool) -> Result<usize, Violation> {
-    let (mut world, count) = (World::new(scenario), Arc::<Mutex<usize>>::default());
+/// Runs clients and backups, and checks all properties. Returns the results of the backups.
+fn simulate(scenario: Scenario, has_faults: bool) -> Result<Results, Violation> {
+    let (mut world, results) = (World::new(scenario), Arc::<Mutex<Results>>::default());
     world.start_clients(if has_faults { 8 } else { 0 });
     for _ in 0..if has_faults { 2 } else { 1 } {
         for host in [1, HOSTS] {
-            let (state, count) = (world.shared_state.clone(), count.clone());
-            world.sim.spawn(host, move |app, process| take_repeatedly(app, process, state, count));
+            let (state, results) = (world.shared_state.clone(), results.clone());
+            world.sim.spawn(host, move |app, process| take_repeatedly(app, process, state, results));
         }
         if has_faults {
             world.run_with_faults(15);
@@ -85,13 +88,14 @@ fn simulate(scenario: Scenario, has_faults: bool) -> Result<usize, Violation> {
         }
     }
     world.finish_and_check()?;
-    Ok(*count.lock().unwrap())
+    Ok(results.lock().unwrap().clone())
 }
 
 /// A backup takes several seconds here, and the history retention is 1.5 s.
 #[test]
 pub(super) fn backup_slower_than_history_retention_is_consistent() {
-    assert!(simulate(Scenario::new(Backend::Raft, 1), false).unwrap() >= 2);
+    let results = simulate(Scenario::new(Backend::Raft, 1), false).unwrap();
+    assert!(results.len() >= 2 && results.iter().all(Result::is_ok), "{results:?}");
 }
 
 #[test]
@@ -102,7 +106,7 @@ fn backups_under_random_faults_keep_properties() {
         simulate(scenario(backend, seed), true)
             .unwrap_or_else(|violation| panic!("seed {seed}: {violation:?}"))
     };
-    let backups: usize = more_seeds(4).map(run).sum();
+    let backups = more_seeds(4).flat_map(run).flatten().count();
     println!("{backups} backups are complete");
     assert!(backups > 0);
 }
