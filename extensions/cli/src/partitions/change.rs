@@ -53,6 +53,16 @@ pub(super) async fn remove_host(cluster: &Cluster<'_>, host: NodeId) -> Result<(
     cluster.print_done(&format!("Host {host} no longer belongs to the cluster. Shut it down."))
 }
 
+pub(super) async fn replace_host(
+    cluster: &Cluster<'_>,
+    old: NodeId,
+    new: NodeId,
+    address: &str,
+) -> Result<(), Failure> {
+    with_spinner("the replicas move", cluster.admin.replace_host(old, new, address)).await?;
+    cluster.print_done(&format!("Host {new} has replaced host {old}."))
+}
+
 /// Prints the plan, and executes it if `should_run`.
 pub(super) async fn plan(cluster: &Cluster<'_>, should_run: bool) -> Result<(), Failure> {
     let (plan, is_json) = (cluster.admin.plan().await?, cluster.options.json);

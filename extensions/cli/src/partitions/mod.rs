@@ -80,11 +80,15 @@ pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Fa
         Action::AddHost { id, address } => change::add_host(&cluster, *id, address).await,
         Action::Drain { id } => change::drain(&cluster, *id).await,
         Action::RemoveHost { id } => change::remove_host(&cluster, *id).await,
+        Action::ReplaceHost { old, new, address } => {
+            change::replace_host(&cluster, *old, *new, address).await
+        }
         Action::Plan { run } => change::plan(&cluster, *run).await,
         Action::Wait { timeout } => change::wait(&cluster, *timeout).await,
         Action::Backup { file, overwrite, .. } => backup::write(&cluster, file, *overwrite).await,
         Action::Restore { file, abort } => backup::restore(&cluster, file, *abort).await,
         Action::Locks { resolve: false } => recover::list_locks(&cluster).await,
         Action::Locks { resolve: true } => recover::resolve_locks(&cluster).await,
+        Action::Recover { lost } => recover::rebuild(&cluster, lost).await,
     }
 }

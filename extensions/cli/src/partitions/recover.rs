@@ -1,10 +1,13 @@
 //! The subcommands `locks` and `recover` of `partitions`. Each change first prints what may be lost, and needs confirmation.
 
+use quorate::NodeId;
 use quorate::health::approximate;
-use quorate_partitions::Span;
+use quorate::host::GroupId;
+use quorate_partitions::{PartitionRecovery, RecoveryPlan, Span};
 use quorate_transactions::{LockInfo, LockPlan, Table};
 use serde_json::{Value, json};
 
+use crate::backup::with_spinner;
 use crate::change::confirm;
 use crate::failure::Failure;
 use crate::new_member::printable_lines;
@@ -65,6 +68,51 @@ pub(super) async fn resolve_locks(cluster: &Cluster<'_>) -> Result<(), Failure> 
     cluster.print_done(&format!("Resolved locks: {resolved} of {}.", plan.locks.len()))
 }
 
+/// Rebuilds the map and the partitions that have no quorum without the `lost` hosts.
+pub(super) async fn rebuild(cluster: &Cluster<'_>, lost: &[NodeId]) -> Result<(), Failure> {
+    let plan = with_spinner("the hosts are asked", cluster.admin.plan_recovery(lost.iter().copied())).await?;
+    let rebuilt: Vec<GroupId> = plan.partitions.iter().map(|partition| partition.group).collect();
+    // The table resolves these locks by itself as soon as their primary partitions serve again.
+    let locks = if rebuilt.is_empty() { Ok(None) } else { affected_locks(cluster, &rebuilt).await };
+    print(&if cluster.options.json {
+        let mut json = recovery_json(&plan);
+        json["locks"] = locks
+            .as_ref()
+            .map_or_else(|error| json!({ "error": error }), |it| json!(it.as_ref().map(lock_plan_json)));
+        format!("{json}\n")
+    } else {
+        let locks = match &locks {
+            Ok(locks) => locks.as_ref().map(LockPlan::to_string).unwrap_or_default(),
+            Err(error) => format!(
+                "The locks cannot be listed, so transactions may lose some of their writes unnoticed: {error}"
+            ),
+        };
+        printable_lines(&plan.to_string()) + &printable_lines(&locks)
+    })?;
+    if plan.is_empty() {
+        return Ok(());
+    }
+    confirm(
+        Some("Acknowledged writes may be lost. The lost hosts must never start on their old disks again."),
+        cluster.options,
+    )?;
+    let recovered = with_spinner("the groups are rebuilt", cluster.admin.unsafe_recover(&plan)).await;
+    recovered.map_err(|error| match Failure::from(error) {
+        Failure { text, may_have_happened: true } => {
+            Failure::after_change(format!("{text}\nRun the command again."))
+        }
+        failure => failure,
+    })?;
+    cluster.print_done(
+        "The recovery is complete. `quorate partitions` shows the partitions that still lack replicas.",
+    )
+}
+
+async fn affected_locks(cluster: &Cluster<'_>, rebuilt: &[GroupId]) -> Result<Option<LockPlan>, String> {
+    let Some(table) = cluster.table().await.map_err(|failure| failure.text)? else { return Ok(None) };
+    table.plan_lock_resolution(rebuilt).await.map(Some).map_err(|error| error.to_string())
+}
+
 async fn table_of(cluster: &Cluster<'_>) -> Result<Table, Failure> {
     Ok(cluster
         .table()
@@ -95,4 +143,17 @@ fn lock_plan_json(plan: &LockPlan) -> Value {
         json
     });
     json!({ "locks": locks.collect::<Value>(), "is_truncated": plan.is_truncated, "unreachable": spans_json(&plan.unreachable) })
+}
+
+fn recovery_json(plan: &RecoveryPlan) -> Value {
+    let partition = |partition: &PartitionRecovery| {
+        let source = partition.source.as_ref().map(|it| json!({ "host": it.host.to_string(), "last_index": it.last.0, "committed_index": it.committed.0 }));
+        json!({ "keys": partition.span.to_string(), "group": partition.group.0, "source": source })
+    };
+    json!({
+        "lost": plan.lost.iter().map(NodeId::to_string).collect::<Value>(),
+        "map": plan.map.as_ref().map(|map| json!({ "epoch": map.epoch })),
+        "partitions": plan.partitions.iter().map(partition).collect::<Value>(),
+        "is_unfinished": plan.is_unfinished,
+    })
 }

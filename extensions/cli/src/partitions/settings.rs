@@ -106,6 +106,18 @@ pub(super) enum Action {
         #[arg(value_parser = node_id)]
         id: NodeId,
     },
+    /// Replace a dead host by a running host with a new ID, which waits to join
+    ReplaceHost {
+        /// The dead host's ID
+        #[arg(value_parser = node_id)]
+        old: NodeId,
+        /// The new host's ID
+        #[arg(value_parser = node_id)]
+        new: NodeId,
+        /// The new host's address for other hosts. It may be the dead host's address
+        #[arg(value_name = "HOST:PORT", value_parser = address::advertised)]
+        address: String,
+    },
     /// Show the moves that empty the draining hosts and balance the other hosts
     Plan {
         /// Execute the moves, and wait until they are complete
@@ -142,6 +154,12 @@ pub(super) enum Action {
         /// UNSAFE if a transaction's primary partition is lost: show how the stuck locks would be resolved, and ask for confirmation
         #[arg(long)]
         resolve: bool,
+    },
+    /// UNSAFE: rebuild the map and the partitions that have lost a majority of their disks. Shows what may be lost, and asks for confirmation
+    Recover {
+        /// The hosts that are permanently lost, separated by commas. Leave out hosts that run again with an empty disk
+        #[arg(long, value_name = "ID", value_delimiter = ',', value_parser = node_id)]
+        lost: Vec<NodeId>,
     },
 }
 

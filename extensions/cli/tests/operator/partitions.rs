@@ -153,7 +153,7 @@ async fn client_without_admin_role_can_only_view() {
         "remove-host 1",
         "locks",
     ];
-    let recoveries = ["locks --resolve --yes"];
+    let recoveries = ["locks --resolve --yes", "recover --yes", "replace-host 1 2 127.0.0.1:7002"];
     for change in changes.into_iter().chain(recoveries).chain(files.iter().map(String::as_str)) {
         let (code, error) = anonymous(change).await;
         assert!(code == 1 && error.contains("administer"), "{change}: {error}");

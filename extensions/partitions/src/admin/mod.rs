@@ -21,7 +21,7 @@ use crate::key::Key;
 use crate::map::Map;
 use crate::map::plan::Move;
 use crate::partition::Partition;
-use crate::{Plan, Report};
+use crate::{Plan, RecoveryPlan, Report};
 
 /// The way to a host that executes requests.
 trait Channel: Send + Sync {
@@ -141,6 +141,30 @@ impl PartitionsAdmin {
     /// Removes an empty host from the map. See [`Partitions::remove_host`].
     pub async fn remove_host(&self, host: impl Into<NodeId>) -> Result<(), Error> {
         self.call(AdminRequest::RemoveHost(host.into())).await
+    }
+
+    /// Replaces a dead host by a host with a new ID. See [`Partitions::replace_host`].
+    pub async fn replace_host(
+        &self,
+        old: impl Into<NodeId>,
+        new: impl Into<NodeId>,
+        address: impl Into<String>,
+    ) -> Result<(), Error> {
+        self.call(AdminRequest::ReplaceHost { old: old.into(), new: new.into(), address: address.into() })
+            .await
+    }
+
+    /// Returns what a recovery from the loss of these hosts would do, and changes nothing. See [`Partitions::plan_recovery`].
+    pub async fn plan_recovery(
+        &self,
+        lost: impl IntoIterator<Item = impl Into<NodeId>>,
+    ) -> Result<RecoveryPlan, Error> {
+        self.call(AdminRequest::PlanRecovery(lost.into_iter().map(Into::into).collect())).await
+    }
+
+    /// Executes a recovery plan. **Acknowledged writes may be lost.** See [`Partitions::unsafe_recover`].
+    pub async fn unsafe_recover(&self, plan: &RecoveryPlan) -> Result<(), Error> {
+        self.call(AdminRequest::Recover(plan.clone())).await
     }
 
     /// Returns true if the partitions hold a table of `quorate-transactions`, which has its own backup and restore.

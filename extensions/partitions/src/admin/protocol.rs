@@ -5,13 +5,13 @@ use client::{ExtensionRequest, Permission};
 use consensus_api::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::Plan;
 use crate::error::Error;
 use crate::export::Export;
 use crate::image::Image;
 use crate::key::Key;
 use crate::map::plan::Move;
 use crate::span::Span;
+use crate::{Plan, RecoveryPlan};
 
 /// A request of an operator. Programs of different versions exchange the variant indexes: add variants at the end.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -46,6 +46,13 @@ pub(crate) enum AdminRequest {
         id: u64,
         step: ImportStep,
     },
+    ReplaceHost {
+        old: NodeId,
+        new: NodeId,
+        address: String,
+    },
+    PlanRecovery(Vec<NodeId>),
+    Recover(RecoveryPlan),
 }
 
 /// A step of restoring a plain partition. The steps with a span return true if the restore has opened the partition.
@@ -96,6 +103,7 @@ impl AdminRequest {
                 | Self::ReadExport { .. }
                 | Self::EndExport(_)
                 | Self::Import { .. }
+                | Self::PlanRecovery(_)
         )
     }
 }

@@ -70,6 +70,11 @@ pub(super) async fn execute<S: Partition>(
             encode(Ok(()))
         }
         AdminRequest::Import { id, step } => execute_import(router, id, step).await,
+        AdminRequest::ReplaceHost { old, new, address } => {
+            encode(partitions.replace_host(old, new, address).await)
+        }
+        AdminRequest::PlanRecovery(lost) => encode(partitions.plan_recovery(lost).await),
+        AdminRequest::Recover(plan) => encode(partitions.unsafe_recover(&plan).await),
     }
 }
 

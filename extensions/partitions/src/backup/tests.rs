@@ -13,13 +13,8 @@ use crate::image::Image;
 use crate::{Key, KeyRange, Span};
 
 /// The encodings of `plain_records` and `table_records`, from an independent implementation of the format.
-const PLAIN_GOLDEN: &str = "51524d504152540a01000000120000008ae753a30473686f700553746f636b80a0f1c2b13400a5a6221e0d00000071249c64\
-    0100000001000208c18a9fae09e72ff9830500000090f64c2f02036f6c6440e436d30f00000076365fd60100000101670100\
-    0203b7ffacb203c2be028b04000000cf563fba02026162906058a503000000b694dc7d020163fe4a53910e000000b0748dab\
-    010001670001000101acae85a10fbf7c7e8503000000aa8069a5020164103f1f650100000072f08a2d005bfdf3c2";
-const TABLE_GOLDEN: &str = "51524d504152540a010000001b000000d42e52880473686f700553746f636b80a0f1c2b13401808080808080808001cf0c5d\
-    ce040000006a3993ec0301000272c5fb090400000089fcc3fb030101029003c3250a00000077bdd175040201610107026263\
-    0023b749e501000000b4c874e9004fc21b27";
+const PLAIN_GOLDEN: &[u8] = include_bytes!("data/b35ac6ad/plain.backup");
+const TABLE_GOLDEN: &[u8] = include_bytes!("data/b35ac6ad/table.backup");
 
 fn header(timestamp: Option<u64>) -> Header {
     Header {
@@ -97,8 +92,8 @@ fn format_matches_golden_bytes() {
         [(None, plain_records(), PLAIN_GOLDEN), (Some(1 << 56), table_records(), TABLE_GOLDEN)]
     {
         let (bytes, _) = write(header(timestamp), &records).unwrap();
-        assert_eq!(bytes.iter().fold(String::new(), |hex, byte| hex + &format!("{byte:02x}")), golden);
-        assert_eq!(read(&bytes).unwrap().0, records);
+        assert_eq!(bytes, golden);
+        assert_eq!(read(golden).unwrap().0, records);
     }
 }
 
