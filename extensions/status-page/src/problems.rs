@@ -93,6 +93,10 @@ fn remedies(problem: &node::Problem, health: &Health, admin_command: Option<&str
     let has_leader = reports.any(|report| report.has_leader() && report.role != Role::Peer);
     let is_absent = |node: &NodeId| health.member(*node).is_some_and(|member| member.report().is_none());
     let Some(node) = problem.node.filter(|node| has_leader && is_absent(node)) else { return Vec::new() };
+    // The group of a map refuses direct membership changes. The problems of its partitions name the remedy.
+    if health.problems.iter().any(|it| it.kind.is_cluster_wide()) {
+        return Vec::new();
+    }
     let (address, remove) = match admin_command {
         Some(admin) => (format!("{admin} address {node} HOST:PORT"), format!("{admin} remove {node}")),
         None => (format!("node.set_address({node}, \"HOST:PORT\")"), format!("node.remove({node})")),
