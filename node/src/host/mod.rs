@@ -36,7 +36,6 @@ use crate::host::host_state::HostState;
 use crate::host::mailbox::{Mailbox, Notices};
 use crate::host::shared::HostShared;
 use crate::lock::lock;
-use crate::start::builder::random_u64;
 
 /// A process that is a member of many groups. [`Host::builder`] starts a host, and [`group`](Self::group) starts its replicas.
 ///
@@ -131,15 +130,6 @@ impl<D, E> Host<D, E> {
         let mut log = lock(&self.inner.state.storage).as_mut().ok_or(StorageError::Poisoned)?.log(group)?;
         let identity = Identity { store: StoreId::default(), ..self.inner.identity.clone() };
         Ok(log.attach(&identity)?.outline.last() > Index::ZERO)
-    }
-
-    /// Returns a random number that differs at each call, also across restarts. In a simulation it derives from the seed.
-    ///
-    /// # Errors
-    /// [`StartError`] if the system has no source of randomness.
-    #[doc(hidden)]
-    pub fn random(&self) -> Result<u64, StartError> {
-        self.inner.simulation.as_ref().map_or_else(random_u64, |random| Ok(lock(random).roll()))
     }
 
     /// Returns the host's status.

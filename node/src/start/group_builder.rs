@@ -14,11 +14,20 @@ use crate::host::group_setup::GroupSetup;
 use crate::host::group_transport::GroupRegistration;
 use crate::host::mailbox::Mailbox;
 use crate::lock::lock;
-use crate::start::builder::{Builder, check_members};
+use crate::start::builder::{Builder, check_members, random_u64};
 use crate::start::choice::Choice;
 use crate::worker::block_on::run_on_thread;
 
 impl<D, E> Host<D, E> {
+    /// Returns a random number that differs at each call, also across restarts. In a simulation it derives from the seed.
+    ///
+    /// # Errors
+    /// [`StartError`] if the system has no source of randomness.
+    #[doc(hidden)]
+    pub fn random(&self) -> Result<u64, StartError> {
+        self.inner.simulation.as_ref().map_or_else(random_u64, |random| Ok(lock(random).roll()))
+    }
+
     /// Returns a builder for this host's replica of a group. The arguments are the group's ID, the IDs of all its initial members including
     /// this host, and its state machine. The groups of a host may have different state machines.
     ///
