@@ -67,6 +67,16 @@ def dependency_of(listed):
             "default-features": listed["uses_default_features"]}
 
 
+def dependencies_of(text, packages):
+    """The dependencies of programs with the source code `text`, on those of the project's `packages` that they name."""
+    dependencies = {package["name"]: {"path": directory_of(package)} for package in packages
+                    if package["name"].startswith("quorate") and re.search(rf"\b{package['name'].replace('-', '_')}\b", text)}
+    dependencies["quorate"]["features"] = FEATURES
+    for name, (version, features) in OTHERS.items():
+        dependencies[name] = {"version": version, "features": features, "default-features": name != "metrics-util"}
+    return dependencies
+
+
 class Build:
     """The checkout in the current directory, and the programs that are built from it."""
 
@@ -82,12 +92,7 @@ class Build:
     def programs(self):
         """Builds each released program by itself: a compile error in one does not keep the others from running. Returns their names."""
         sources = sorted((HERE / "programs").glob("*.rs"))
-        text = "".join(source.read_text() for source in sources)
-        dependencies = {name: {"path": directory_of(package)} for name, package in self.packages.items()
-                        if name.startswith("quorate") and re.search(rf"\b{name.replace('-', '_')}\b", text)}
-        dependencies["quorate"]["features"] = FEATURES
-        for name, (version, features) in OTHERS.items():
-            dependencies[name] = {"version": version, "features": features, "default-features": name != "metrics-util"}
+        dependencies = dependencies_of("".join(source.read_text() for source in sources), self.packages.values())
         binaries = [{"name": source.stem, "path": source} for source in sources]
         self.package("released", "0.0.0", {"dependencies": dependencies, "bin": binaries})
         return [source.stem for source in sources]
@@ -100,8 +105,8 @@ class Build:
             self.cargo(*SHIPPED[program])
         return self.executable(program)
 
-    def released(self, commit, package, program, features):
-        """The path of a program as it was at a commit. None if this checkout lacks the commit."""
+    def source_of(self, commit):
+        """The directory with the files of a commit. None if this checkout lacks the commit."""
         source = self.target / "releases" / commit
         if not source.exists():
             archive = subprocess.run(["git", "archive", commit], capture_output=True, cwd=self.root)
@@ -111,6 +116,23 @@ class Build:
             unfinished.mkdir(parents=True, exist_ok=True)
             subprocess.run(["tar", "-x", "-C", unfinished], input=archive.stdout, check=True)
             unfinished.rename(source)
+        return source
+
+    def service(self, program, commit=None):
+        """The path of a program of `services/`, built with the libraries of a commit or of this checkout. None if the commit is missing."""
+        source = self.source_of(commit) if commit else self.root
+        if source is None:
+            return None
+        main, name = HERE / "services" / f"{program}.rs", f"{program}-{commit or 'current'}"
+        dependencies = dependencies_of(main.read_text(), metadata_of(source)["packages"])
+        self.package(name, "0.0.0", {"dependencies": dependencies, "bin": [{"name": name, "path": main}]})
+        return self.executable(name)
+
+    def released(self, commit, package, program, features):
+        """The path of a program as it was at a commit. None if this checkout lacks the commit."""
+        source = self.source_of(commit)
+        if source is None:
+            return None
         # A package of its own gives the program another name. So it can share the target directory, and the third-party crates in it.
         old = next(each for each in metadata_of(source)["packages"] if each["name"] == package)
         name = f"{program}-{commit}"
