@@ -78,7 +78,7 @@ async fn split<S: Store>(builders: Vec<PartitionsBuilder<S, (), Raft>>, mib: u64
     };
     let writers = (longest_write(client, 0, &is_over), longest_write(client, rows - 1, &is_over));
     let ((), lower, upper) = measure("split", try_join3(split, writers.0, writers.1)).await?;
-    println!("longest write: {upper:.0?} to the upper half, {lower:.0?} to the lower half");
+    println!("longest write: {upper:.2?} to the upper half, {lower:.2?} to the lower half");
     Ok(())
 }
 

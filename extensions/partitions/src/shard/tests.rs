@@ -19,6 +19,8 @@ use crate::tests::table::{Append, DUE, Lookup, Rows, Table};
 
 const AT: ApplyContext = ApplyContext { index: Index(1), offset: 0, time: LogTime(0) };
 const NEW_GROUP: GroupId = GroupId(2);
+/// The snapshot of a shard with the response to `once_command(&["m"])`, which is fenced by the import 7.
+const STORED_SNAPSHOT: &[u8] = include_bytes!("../tests/data/a999b19a/snapshot");
 
 fn empty() -> Shard<Table> {
     Shard::new(Arc::new(Table::default))
@@ -161,9 +163,7 @@ fn encoding_of_responses_pages_and_imports_matches_golden_bytes() {
     step(&mut shard, &Step::Import { id: 7, span: upper(), step: ImportStep::Fence(AT.index) });
     let chunk = ImportStep::Chunk { number: 0, version: 1, bytes: Bytes::new() };
     step(&mut shard, &Step::Import { id: 7, span: upper(), step: chunk });
-    let metadata = b"\x02\x11\0\0\0\0\0\0\0\x01\x00\x01m\x00\0\0\0\0\x01\x01\x07\x01\0\0\x01\0";
-    let responses = b"\x0c\0\0\0\0\0\0\0\x01\x00\x01\x05\x00\x08\x02\x01\x06\x01\x01\x00";
-    assert_eq!(snapshot(&restored(&shard)), [&metadata[..], responses, b"\x01\x01m\x01\x01"].concat());
+    assert_eq!(snapshot(&shard), STORED_SNAPSHOT);
     let (manifest, bytes) = (Manifest::of(upper(), 1, &[]), Bytes::from("b"));
     let image = Image { span: upper(), version: 1, is_on_disk: true, chunks: 2, bytes: 3, checksum: 4 };
     let steps: [(Step, &[u8]); 3] = [
@@ -181,6 +181,17 @@ fn encoding_of_responses_pages_and_imports_matches_golden_bytes() {
         ),
     ];
     steps.iter().for_each(|(step, bytes)| assert_eq!(step_bytes(step).unwrap(), *bytes));
+}
+
+#[test]
+fn restore_stored_snapshot_keeps_import_and_responses() {
+    let mut shard = empty();
+    shard.restore(&mut &*STORED_SNAPSHOT).unwrap();
+    let Storage::Memory(memory) = &mut shard.storage else { panic!("the shard is in memory") };
+    let id = RequestId { client: 5, sequence: 6, acknowledged: 0, issued_ms: 8 };
+    assert_eq!(memory.responses.admit(id, AT.time), responses::Admission::Applied(Some("\0".into())));
+    assert!(shard.metadata.is_fenced());
+    assert_eq!(shard.state.0, [("m".into(), vec![1])].into());
 }
 
 fn once_command(keys: &[&str]) -> Bytes {

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use consensus_api::database::Database;
 use consensus_api::{ApplyContext, Index, LogTime, Payload, StateMachine};
 
@@ -18,18 +19,26 @@ use crate::shard::{Shard, database};
 use crate::tests::table::{Append, Lookup};
 
 const AT: ApplyContext = ApplyContext { index: Index(1), offset: 0, time: LogTime(9) };
+/// The records of the shard that [`opened`] returns, as an earlier program wrote them.
+const STORED_RECORDS: [(u32, &[u8]); 2] = [
+    (u32::MAX, include_bytes!("../data/a999b19a/head")),
+    (u32::MAX - 1, include_bytes!("../data/a999b19a/bucket")),
+];
+
+fn once_command() -> Bytes {
+    let append = DiskCommand::Append(Append(vec!["m".into()], 1)).into_bytes().unwrap();
+    once_bytes(RequestId { client: 5, sequence: 6, acknowledged: 2, issued_ms: 8 }, &append).unwrap()
+}
 
 /// Opens a shard for all keys, with a value at `m` from an exactly-once command.
 fn opened(root: &Path) -> Arc<dyn Database<Shard<Disk>>> {
     let disk = Arc::new(Directories::new(root, Arc::new(DiskTable::open)).unwrap());
     let database = database::open(disk.open(FIRST, false).unwrap(), disk).unwrap().database().unwrap();
-    let id = RequestId { client: 5, sequence: 6, acknowledged: 2, issued_ms: 8 };
-    let append = DiskCommand::Append(Append(vec!["m".into()], 1)).into_bytes().unwrap();
-    commit(&*database, [step_bytes(&Step::Open(all())).unwrap(), once_bytes(id, &append).unwrap()]);
+    commit(&*database, [step_bytes(&Step::Open(all())).unwrap(), once_command()]);
     database
 }
 
-fn commit<const N: usize>(database: &dyn Database<Shard<Disk>>, commands: [bytes::Bytes; N]) {
+fn commit<const N: usize>(database: &dyn Database<Shard<Disk>>, commands: [Bytes; N]) {
     let mut commands = commands.into_iter().map(|bytes| ShardCommand::decode(bytes).unwrap());
     let committed = database.commit(1, &mut |execute| {
         commands.try_for_each(|command| execute(AT, command).map(drop)).map(|()| Vec::new())
@@ -54,14 +63,26 @@ fn query_overlapping_release_is_rejected() {
     mutation::ON.set(None);
 }
 
-/// Databases hold these bytes.
 #[test]
-fn records_match_golden_bytes() {
+fn records_match_stored_bytes() {
     let root = tempfile::tempdir().unwrap();
     let database = opened(root.path());
-    let record = |key| database.record(key).unwrap().unwrap();
-    assert_eq!(record(u32::MAX), [1, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 9, 0]);
-    assert_eq!(record(u32::MAX - 1), [1, 5, 0, 8, 2, 1, 6, 1, 1, 0]);
+    STORED_RECORDS
+        .iter()
+        .for_each(|(key, bytes)| assert_eq!(database.record(*key).unwrap().unwrap(), *bytes));
+}
+
+#[test]
+fn open_stored_records_recognizes_retry() {
+    let root = tempfile::tempdir().unwrap();
+    let disk = Arc::new(Directories::new(root.path(), Arc::new(DiskTable::open)).unwrap());
+    let state = disk.open(FIRST, false).unwrap();
+    let records = STORED_RECORDS.map(|(key, bytes)| (key, bytes.to_vec()));
+    state.database().unwrap().commit(1, &mut |_| Ok(records.to_vec())).unwrap();
+    let database = database::open(state, disk).unwrap().database().unwrap();
+    commit(&*database, [once_command()]);
+    assert_eq!(database.view().span(), Some(&all()));
+    assert_eq!(database.view().state().rows(&all().bounds()).unwrap(), [].into(), "the retry has no effect");
 }
 
 #[test]
