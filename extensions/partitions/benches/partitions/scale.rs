@@ -11,14 +11,16 @@ use quorate::config::NodeConfig;
 use quorate::disk::OnDisk;
 use quorate::local::LocalNetwork;
 use quorate_partitions::{Key, Partitions, PartitionsConfig};
-use storage_file::SharedFileLog;
+use storage_file::{FileLogConfig, SharedFileLog};
 
 use crate::Result;
 use crate::meter::measure;
 use crate::store::{BATCH_ROWS, InRedb, batches_per_partition, key, load};
 
-/// The timeout of a request. The benchmark measures slow phases instead of failing in them.
+/// The timeout of a request with its retries. The benchmark measures slow phases instead of failing in them.
 const DEADLINE: Duration = Duration::from_secs(600);
+/// The timeout of an attempt. The last host of a group to stop has no quorum, and may wait for half of this time.
+const ATTEMPT_DEADLINE: Duration = Duration::from_secs(30);
 
 #[derive(Parser)]
 pub(crate) struct Options {
@@ -28,24 +30,27 @@ pub(crate) struct Options {
     /// Size of all values in MiB. The directory in TMPDIR needs about twice as much.
     #[arg(long, default_value_t = 1024, value_parser = clap::value_parser!(u64).range(1..))]
     mib: u64,
+    /// The option `shared_segments_max` of each host's log. A segment has 64 MiB.
+    #[arg(long, default_value_t = 8)]
+    log_segments: u64,
 }
 
 type Running = Vec<(Host<(), Raft>, Partitions<OnDisk<InRedb>>)>;
 
-pub(crate) async fn run(Options { partitions: count, mib }: Options) -> Result {
+pub(crate) async fn run(Options { partitions: count, mib, log_segments }: Options) -> Result {
     let (directory, batches) = (tempfile::tempdir()?, batches_per_partition(mib, count));
     let rows = batches * BATCH_ROWS;
     let cuts: Vec<Key> = (0..count).map(|partition| key(partition * rows)).skip(1).collect();
     let last_keys = || (1..=count).map(|partition| key(partition * rows - 1));
 
-    let hosts = measure("create", start(directory.path(), &cuts)).await?;
+    let hosts = measure("create", start(directory.path(), &cuts, log_segments)).await?;
     // Each partition gets its next batch in turn, so that all partitions are active throughout.
     let order = (0..batches).flat_map(|batch| (0..count).map(move |partition| partition * batches + batch));
     measure("load", load(&hosts[0].1, order)).await?;
     measure("idle", idle()).await?;
     measure("stop", stop(hosts)).await?;
     let restart = async {
-        let hosts = start(directory.path(), &cuts).await?;
+        let hosts = start(directory.path(), &cuts, log_segments).await?;
         expect_keys(&hosts, last_keys()).await.map(|()| hosts)
     };
     let hosts = measure("restart", restart).await?;
@@ -59,13 +64,16 @@ pub(crate) async fn run(Options { partitions: count, mib }: Options) -> Result {
 }
 
 /// Starts both hosts, and waits until the map shows all partitions as serving.
-async fn start(directory: &Path, cuts: &[Key]) -> Result<Running> {
+async fn start(directory: &Path, cuts: &[Key], log_segments: u64) -> Result<Running> {
     let (network, mut hosts) = (LocalNetwork::new(), Running::new());
     for id in 1..=2_u64 {
-        let logs = SharedFileLog::open(directory.join(format!("{id}/logs")))?;
+        let config = FileLogConfig::default().shared_segments_max(log_segments);
+        let logs = SharedFileLog::open_with_config(directory.join(format!("{id}/logs")), config)?;
         let host = Host::<()>::builder("bench", id).storage(logs).transport(network.transport(id));
-        let host =
-            host.engine::<Raft>().group_config(NodeConfig::default().request_deadline(DEADLINE)).start()?;
+        let host = host
+            .engine::<Raft>()
+            .group_config(NodeConfig::default().request_deadline(ATTEMPT_DEADLINE))
+            .start()?;
         let config = PartitionsConfig::default().request_deadline(DEADLINE);
         let builder = Partitions::open_on_disk(&host, directory.join(format!("{id}/state")), InRedb::open)?;
         let partitions =

@@ -22,7 +22,7 @@ use crate::map::placement::Stage;
 use crate::shard::import::ImportStep;
 use crate::shard::once::Once;
 use crate::shard::size;
-use crate::shard::transfer::{Progress, Step};
+use crate::shard::transfer::{Manifest, Progress, Step};
 use crate::{Error, Key, KeyRange, Map, Span};
 
 const FIRST: GroupId = Map::FIRST_GROUP;
@@ -230,7 +230,8 @@ fn damaged_image<S: Storage>() -> Violations {
     target.finish()
 }
 
-/// The old group's leader reaches the new group only by RPCs, which the network loses and reorders. A key's row exceeds a command.
+/// The old group's leader reaches the new group only by RPCs, which the network loses and reorders. On disk, the last page also
+/// arrives first, and a key's row exceeds a chunk.
 pub(super) fn split_with_lost_chunks<S: Storage>() -> Violations {
     let (mut cluster, _) = Cluster::<S>::filled(8, 3);
     cluster.on(1, async |client| {
@@ -239,10 +240,21 @@ pub(super) fn split_with_lost_chunks<S: Storage>() -> Violations {
         Ok(client.partitions.context().replica(FIRST).unwrap().transfer_leadership(Some(NodeId(1))).await?)
     });
     until_sealed(&mut cluster);
+    if cluster.sim.app(1).unwrap().partitions.context().is_on_disk {
+        let manifest = Manifest::of(Span::Range(KeyRange::starting_at("i")), 0, &[]);
+        let last = Step::TakePage { start: "r".into(), next: None, manifest, offset: 0, bytes: Bytes::new() };
+        cluster.on(1, async move |client| client.router().send_step(SECOND_GROUP, &last).await);
+    }
     cluster.sim.app(1).unwrap().partitions.context().replicas_mut().remove(&SECOND_GROUP);
-    let faults = NetworkFaults { late_one_in: 3, lateness_max: SECOND / 20, ..NetworkFaults::RELIABLE };
+    let faults = NetworkFaults {
+        lost_one_in: 8,
+        late_one_in: 3,
+        lateness_max: SECOND / 20,
+        ..NetworkFaults::RELIABLE
+    };
     cluster.sim.set_network_faults(faults);
     cluster.sim.run_until(TIMEOUT, |sim| sim.app(1).unwrap().partitions.map().is_settled());
+    cluster.sim.set_network_faults(NetworkFaults::RELIABLE);
     let violations = cluster.finish();
     let long_row = cluster.on(2, async |client| client.scan().await).remove(&Key::from("q"));
     assert!(long_row.is_some_and(|row| row.len() == 150) || !violations.is_empty());
@@ -313,12 +325,13 @@ fn check_random_faults<S: Storage>(seeds: Range<u64>, seconds: u32) {
 
 #[test]
 fn random_faults_with_retries_and_backups_keep_properties() {
-    check_random_faults::<Memory>(seeds(0..2), 15);
+    check_random_faults::<Memory>(seeds(0..1), 15);
 }
 
 #[test]
 #[ignore = "takes long"]
-fn random_faults_on_disk_keep_properties() {
+fn random_faults_on_both_storages_keep_properties() {
+    check_random_faults::<Memory>(seeds(1..4), 20);
     check_random_faults::<Disk>(seeds(0..4), 20);
 }
 
