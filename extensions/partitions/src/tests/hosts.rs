@@ -8,12 +8,15 @@ use std::time::Duration;
 
 use consensus_api::{GroupId, NodeId};
 use node::{Host, LocalNetwork, NodeConfig, SharedMemoryLog};
+use quorate::config::RaftConfig;
 use quorate::{Raft, Tcp};
 use storage_file::{FileLogConfig, SharedFileLog};
 
 use super::actors::all_keys;
 use super::table::{Append, Lookup, Rows, Table};
-use crate::{Error, Key, KeyRange, Map, Partitions, PartitionsBuilder, PartitionsConfig, Span};
+use crate::{
+    Error, GroupHealth, Key, KeyRange, Map, Partitions, PartitionsBuilder, PartitionsConfig, Report, Span,
+};
 
 type TestHost = Host<(), Raft>;
 
@@ -211,4 +214,39 @@ async fn split_and_host_replacement_over_tcp_lose_no_write() {
     // The last hosts have no quorum. A host with a reconciler request in flight would wait for half of `LONG`.
     let ended = futures::future::join_all(hosts.values().map(|(host, ..)| host.shutdown()));
     let _ = tokio::time::timeout(Duration::from_secs(5), ended).await;
+}
+
+#[tokio::test]
+async fn report_ranks_hosts_by_engine_priority() {
+    let hosts = in_memory(2);
+    let start = |(host, priority)| {
+        let options = RaftConfig::default().priority(priority);
+        open(host).hosts([1, 2]).by_hash(1).engine_options(options).start().unwrap()
+    };
+    let all: Vec<_> = hosts.iter().zip([0, 1]).map(start).collect();
+    let ranks = complete_report(&all[0]).await.hosts.into_iter().map(|host| host.leader_rank.unwrap());
+    assert!(ranks.is_sorted_by(|low, high| low < high));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
+async fn report_of_several_pages_has_every_replica() {
+    let hosts = in_memory(2);
+    let all: Vec<_> =
+        hosts.iter().map(|host| open(host).hosts([1, 2]).by_hash(4200).copies(1).start().unwrap()).collect();
+    let report = complete_report(&all[0]).await;
+    assert!(report.hosts.iter().all(|host| host.leaders == 2100), "a page has 2,048 replicas");
+}
+
+/// Returns the first report in which all groups are healthy, because a slow machine may miss any timeout.
+async fn complete_report(partitions: &Partitions<Table>) -> Report {
+    partitions.ready().await.unwrap();
+    for _ in 0..LONG.as_secs() {
+        let report = partitions.report().await.unwrap();
+        if report.groups().all(|group| group.health == GroupHealth::Healthy) {
+            return report;
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    panic!("no report shows all groups as healthy");
 }
