@@ -16,6 +16,7 @@ use crate::image::Exports;
 use crate::key::Key;
 use crate::map::layout::{Layout, Scheme};
 use crate::map::machine::{LatestMap, MapMachine};
+use crate::map::zones::Zones;
 use crate::map_manager::MapManager;
 use crate::partition::Partition;
 use crate::planner::driver;
@@ -63,6 +64,7 @@ impl<S: Partition> Partitions<S> {
             host: host.clone(),
             factory,
             hosts: Vec::new(),
+            zones: None,
             scheme: None,
             copies: None,
             joins: false,
@@ -79,6 +81,7 @@ pub struct PartitionsBuilder<S, D, E> {
     host: Host<D, E>,
     factory: Factory<S>,
     hosts: Vec<NodeId>,
+    zones: Option<Zones>,
     scheme: Option<Scheme>,
     copies: Option<usize>,
     joins: bool,
@@ -94,6 +97,14 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
     pub fn hosts(mut self, hosts: impl IntoIterator<Item = impl Into<NodeId>>) -> Self {
         self.hosts = hosts.into_iter().map(Into::into).collect();
         self.hosts.sort_unstable();
+        self
+    }
+
+    /// Sets the zone of each initial host, so that the initial partitions and the voters of the map are spread over the zones. Use the same
+    /// list on each initial host. A host that [joins](Self::join) later sets [`NodeConfig::zone`](node::NodeConfig::zone) instead.
+    #[must_use]
+    pub fn zones(mut self, zones: impl IntoIterator<Item = (impl Into<NodeId>, impl Into<String>)>) -> Self {
+        self.zones = Some(Zones(zones.into_iter().map(|(host, zone)| (host.into(), zone.into())).collect()));
         self
     }
 
@@ -156,7 +167,8 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
         let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
         self.config.check()?;
         let layout = self.layout()?;
-        let Self { host, factory, config, configure_map, configure_shard, .. } = self;
+        let statistics = self.statistics(layout.as_ref())?;
+        let Self { host, factory, zones, config, configure_map, configure_shard, .. } = self;
         factory.check()?;
         let (id, clock, latest) = (host.id(), host.clock(), Arc::new(LatestMap::default()));
         let rpc = Rpc::new(host.channel(CHANNEL)?, clock.clone(), config.probe_timeout, host.random()?);
@@ -166,6 +178,7 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
             configure: configure_map,
             latest: latest.clone(),
             layout,
+            zones,
             generation: 0,
         };
         let map_replica = map_manager.start_newest()?;
@@ -181,7 +194,7 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
             map_replica: RwLock::new(map_replica),
             latest,
             rpc,
-            statistics: Statistics::new(id, host.group_config()),
+            statistics,
             replicas,
             applied_epoch,
             signals,
@@ -208,6 +221,21 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
             runtime.spawn(driver::run(router.clone())),
         ];
         Ok(Partitions::new(router, listener_factory, tasks))
+    }
+
+    /// Checks the zones of the initial hosts, and returns this host's statistics, which know these zones.
+    fn statistics(&self, layout: Option<&Layout>) -> Result<Statistics, OptionError> {
+        let statistics = Statistics::new(self.host.id(), self.host.group_config());
+        if let Some((layout, zones)) = layout.zip(self.zones.as_ref()) {
+            zones.check(layout)?;
+            let mut known = statistics.zones();
+            if let Some((_, own)) = known.iter().find(|(host, zone)| zones.0.get(host) != Some(zone)) {
+                let problem = format!("must give this host the zone {own:?} of its `group_config`");
+                return Err(OptionError::new("zones", problem));
+            }
+            known.clone_from(&zones.0);
+        }
+        Ok(statistics)
     }
 
     fn layout(&self) -> Result<Option<Layout>, OptionError> {

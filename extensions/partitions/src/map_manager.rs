@@ -16,6 +16,7 @@ use crate::map::Map;
 use crate::map::change::Change;
 use crate::map::layout::Layout;
 use crate::map::machine::{LatestMap, MapMachine};
+use crate::map::zones::Zones;
 use crate::partition::Partition;
 use crate::replica_manager::Configure;
 use crate::rpc::message::Incarnation;
@@ -31,6 +32,8 @@ pub(crate) struct MapManager<D, E> {
     pub(crate) latest: Arc<LatestMap>,
     /// The initial layout of the cluster. `None` on a host that joins.
     pub(crate) layout: Option<Layout>,
+    /// The zones of the initial hosts, if the builder was given them.
+    pub(crate) zones: Option<Zones>,
     /// The generation of the running replica.
     pub(crate) generation: u32,
 }
@@ -114,7 +117,11 @@ impl<D: 'static, E: Choice + 'static> MapManager<D, E> {
         context.map_where(Time::MAX, |map| map.epoch() > 0 || context.has_asked_hosts()).await?;
         let entry = loop {
             let layout = self.layout.clone().filter(|_| self.latest.get().epoch() == 0);
-            match replica.propose_indexed(Change::Started(layout)).await {
+            let change = match (layout, self.zones.clone()) {
+                (Some(layout), Some(zones)) => Change::StartedInZones { layout, zones },
+                (layout, _) => Change::Started(layout),
+            };
+            match replica.propose_indexed(change).await {
                 Ok((entry, outcome)) => break outcome.map(|()| entry)?,
                 Err(consensus_api::Error::Stopped { .. }) => return Err(Error::Stopped),
                 Err(_) => sleep(&*context.clock, context.config.probe_timeout / 4).await,

@@ -12,6 +12,7 @@ use crate::map::layout::Layout;
 use crate::map::placement::{Placement, Stage};
 use crate::map::plan::Move;
 use crate::map::recovery::RecoveryStep;
+use crate::map::zones::Zones;
 use crate::map::{HostEntry, Map, MapEntry, Split};
 use crate::mutation::mutated;
 
@@ -59,6 +60,11 @@ pub(crate) enum Change {
         epoch: u64,
         host: NodeId,
     },
+    /// Works like `Started` with a layout, and spreads the partitions and the map's voters over the zones.
+    StartedInZones {
+        layout: Layout,
+        zones: Zones,
+    },
 }
 
 impl Change {
@@ -75,7 +81,7 @@ impl Change {
             | Self::Bootstrapped(_)
             | Self::Opened(_)
             | Self::Settled { .. } => 0,
-            Self::Recovery(_) | Self::Left { .. } => 1,
+            Self::Recovery(_) | Self::Left { .. } | Self::StartedInZones { .. } => 1,
         }
     }
 }
@@ -86,8 +92,13 @@ type Outcome = Result<bool, Error>;
 impl Map {
     pub(crate) fn apply(&mut self, change: Change) -> Result<(), Error> {
         let has_changed = match change {
-            Change::Started(Some(layout)) if self.partitions.is_empty() => self.initialize(&layout)?,
-            Change::Started(_) => false,
+            Change::Started(Some(layout)) if self.partitions.is_empty() => {
+                self.initialize(&layout, (0..).map(|position| layout.hosts_of(position)))?
+            }
+            Change::StartedInZones { layout, zones } if self.partitions.is_empty() => {
+                self.initialize_in_zones(&layout, &zones)?
+            }
+            Change::Started(_) | Change::StartedInZones { .. } => false,
             _ if self.partitions.is_empty() => return Err(Error::unavailable("there is no map yet")),
             Change::Move(_) | Change::Split { .. } if self.is_recovering() => {
                 return Err(Error::unavailable(
@@ -113,18 +124,33 @@ impl Map {
         Ok(())
     }
 
-    fn initialize(&mut self, layout: &Layout) -> Outcome {
+    /// Creates the initial partitions. `assignments` gives the hosts of each.
+    fn initialize(&mut self, layout: &Layout, assignments: impl Iterator<Item = Vec<NodeId>>) -> Outcome {
         layout.check().map_err(|error| Error::refused(error.to_string()))?;
         self.hosts = layout.hosts.iter().map(|host| (*host, HostEntry::default())).collect();
         let mut voters = Placement::new(layout.map_voters(), layout.map_voters(), self.epoch + 1);
         voters.stage = Stage::Serving;
         self.groups.insert(GroupId::ZERO, voters);
-        for (position, span) in layout.spans().into_iter().enumerate() {
-            let hosts = layout.hosts_of(position);
+        for (span, hosts) in layout.spans().into_iter().zip(assignments) {
             let group = self.allocate_group(&hosts, &hosts)?;
             self.partitions.push(MapEntry { span, group, split: None });
         }
         Ok(true)
+    }
+
+    /// The hosts with the lowest ids have bootstrapped the map's group, so its votes reach their zones by moves.
+    fn initialize_in_zones(&mut self, layout: &Layout, zones: &Zones) -> Outcome {
+        zones.check(layout).map_err(|error| Error::refused(error.to_string()))?;
+        self.initialize(layout, zones.assignments(layout.copies))?;
+        let voters = layout.map_voters();
+        let spread = zones.assignments(voters.len()).next().unwrap_or_default();
+        let leaving = voters.iter().filter(|host| !spread.contains(host));
+        let joining = spread.iter().filter(|host| !voters.contains(host));
+        let moves: Vec<Move> = leaving
+            .zip(joining)
+            .map(|(from, to)| Move { group: GroupId::ZERO, from: *from, to: *to })
+            .collect();
+        self.begin_moves(&moves).map(|_| true)
     }
 
     fn allocate_group(&mut self, hosts: &[NodeId], initial_members: &[NodeId]) -> Result<GroupId, Error> {

@@ -8,6 +8,7 @@ pub(crate) mod plan;
 pub(crate) mod recovery;
 #[cfg(test)]
 mod tests;
+pub(crate) mod zones;
 
 use std::collections::BTreeMap;
 use std::fmt;

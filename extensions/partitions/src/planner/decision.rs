@@ -53,6 +53,7 @@ pub(super) enum Wait {
     SizeUnknown(GroupId),
     SplitBlocked(GroupId),
     PartitionsMax,
+    Recovery,
     /// The rate limit with this name is reached.
     Limit(&'static str),
     Backoff(Subject),
@@ -151,6 +152,9 @@ impl fmt::Display for Wait {
             }
             Self::SplitBlocked(group) => {
                 write!(f, "group {group} is too large, and is split once it is healthy and no replica moves")
+            }
+            Self::Recovery => {
+                f.write_str("nothing is planned during a recovery; if it was interrupted, run it again")
             }
             Self::PartitionsMax => {
                 write!(f, "no range is split, because the limit is {} partitions", Map::PARTITIONS_MAX)

@@ -38,6 +38,10 @@ use crate::report::{HostState, Report};
 /// Returns the actions of one round. `report` describes `map`, and `history` has observed `report`.
 fn decide(map: &Map, report: &Report, history: &History, config: &PlannerConfig) -> Decisions {
     let (cluster, mut decisions) = (Cluster::new(map, report), Decisions::default());
+    if map.is_recovering() {
+        decisions.wait(Wait::Recovery);
+        return decisions;
+    }
     replace_dead_hosts(&cluster, history, config, &mut decisions);
     if config.split_ranges {
         split_large_ranges(&cluster, history, config, &mut decisions);

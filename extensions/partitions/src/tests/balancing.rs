@@ -25,6 +25,7 @@ on_both_engines! {
     new_host_gets_replicas_and_leaders_within_rate_limit => new_host,
     growing_range_splits_at_size_limit => growing_range,
     replicas_and_map_voters_spread_over_zones => zones,
+    initial_layout_with_zones_is_spread_and_survives_restart => initial_zones,
     plan_balances_by_size => plan_by_size,
     dead_host_is_replaced_across_failover_of_planner => dead_host,
     two_dead_hosts_are_not_replaced => two_dead_hosts,
@@ -206,6 +207,19 @@ fn zones<E: TestEngine>() -> Violations {
     world.run_ok_on(6, async |actor| actor.partitions.ready().await);
     let report = world.until_planner_stops(6);
     world.finish_balanced(is_spread(&report) && report.hosts.iter().all(|host| host.replicas == 2), &report)
+}
+
+/// The planner moves no replica. Afterwards the first zone fails, and another host restarts.
+fn initial_zones<E: TestEngine>() -> Violations {
+    let mut world = World::new::<E>(44, ClusterSpec { zones: "aabbcc", ..slots(6, 2, fast) });
+    world.run_ok_on(6, async |actor| actor.partitions.settled().await);
+    let report = world.until_planner_stops(6);
+    [1, 2].into_iter().for_each(|host| world.sim.crash(host));
+    world.restart_each(&[3]);
+    world.sim.run_for(3 * SECOND);
+    world.write_all(3);
+    assert_eq!(world.report(3).hosts[0].zone.as_deref(), Some("a"));
+    world.finish_balanced(is_spread(&report), &report)
 }
 
 /// Counts are balanced, but 1 of 4 ranges has most of the bytes. So 1 host should have the 3 other ranges, and not the large range.

@@ -15,7 +15,8 @@ use storage_file::{FileLogConfig, SharedFileLog};
 use super::actors::all_keys;
 use super::table::{Append, Lookup, Rows, Table};
 use crate::{
-    Error, GroupHealth, Key, KeyRange, Map, Partitions, PartitionsBuilder, PartitionsConfig, Report, Span,
+    Error, GroupHealth, Key, KeyRange, Map, Partitions, PartitionsBuilder, PartitionsConfig, PlannerConfig,
+    Report, Span,
 };
 
 type TestHost = Host<(), Raft>;
@@ -126,6 +127,14 @@ async fn start_invalid_options_fails_with_remedy() {
         (open(&host).hosts([1]).by_hash(0), "by_hash is 0; it may be 1 to 16384"),
         (open(&host).hosts([1]).by_range([vec![0; 1025]]), "keys of at most 1024 bytes"),
         (open(&host).hosts([1, 2]).by_hash(4).copies(3), "copies is 3"),
+        (open(&host).hosts([1, 2]).zones([(1, "a")]).by_hash(4), "zones must name the same hosts"),
+        (open(&host).hosts([1]).zones([(1, "")]).by_hash(4), "names of 1 to 255 bytes"),
+        (
+            open(&host)
+                .join()
+                .config(PartitionsConfig::default().planner(PlannerConfig::default().moves_max(0))),
+            "moves_max is 0",
+        ),
         (open(&host).join().config(PartitionsConfig::default().changes_max(0)), "changes_max is 0"),
     ];
     for (builder, words) in cases {

@@ -132,8 +132,7 @@ fn idle<E: TestEngine>() -> Violations {
 #[test]
 #[ignore = "takes long"]
 fn idle_cluster_with_1000_partitions_sends_little() {
-    let without_rounds = idle_traffic::<Raft>(1000, |config| config.interval(3600 * SECOND));
-    let with_rounds = idle_traffic::<Raft>(1000, all_enabled);
-    println!("all hosts send {with_rounds} bytes a second, and {without_rounds} without the planner");
-    assert!(with_rounds - without_rounds < 16_000);
+    let bytes = idle_traffic::<Raft>(1000, all_enabled);
+    println!("all hosts together send {bytes} bytes a second");
+    assert!(bytes < 16_000);
 }

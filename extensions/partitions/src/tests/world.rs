@@ -51,6 +51,8 @@ pub(crate) struct ClusterSpec {
     pub(crate) slots: Option<u32>,
     pub(crate) has_clients: bool,
     pub(crate) has_operators: bool,
+    /// The zones that the builder gets for the initial hosts, as 1 letter for each host. Empty for none.
+    pub(crate) zones: &'static str,
     /// Changes the default options of the planner.
     pub(crate) planner: fn(PlannerConfig) -> PlannerConfig,
     /// Changes the options of a host's groups.
@@ -66,6 +68,7 @@ impl ClusterSpec {
             slots: None,
             has_clients: false,
             has_operators: false,
+            zones: "",
             planner: |config| config,
             group_config: |_, config| config,
         }
@@ -111,6 +114,11 @@ impl World {
                     Partitions::open(&host).engine_options(E::options()).hosts(1..=spec.first_hosts);
                 let config = PartitionsConfig::default().planner((spec.planner)(PlannerConfig::default()));
                 let builder = builder.config(config.piece_bytes_max(8).inflight_pieces_max(2));
+                let builder = if spec.zones.is_empty() {
+                    builder
+                } else {
+                    builder.zones((1_u64..).zip(spec.zones.chars()))
+                };
                 let builder = match spec.slots {
                     _ if process.id().0 > spec.first_hosts => builder.join(),
                     Some(slots) => builder.by_hash(slots),
