@@ -297,7 +297,7 @@ async fn main() -> Result<()> {
         ("... and reads both keys first", count(&keys[2..4])),
         (
             "a transaction that writes in two partitions whose old versions expire",
-            collecting(&tablets[here], &keys[4..6], is_short).await?,
+            collecting(&tablets[here], &keys[4..6], is_short || has("--hot-key")).await?,
         ),
     ]
     .map(|(kind, work)| (kind, Series::of([work])));
