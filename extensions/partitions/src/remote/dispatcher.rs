@@ -105,7 +105,8 @@ impl Dispatcher {
             let error = match self.attempt(&request, attempts).await {
                 Ok(result) => return Ok(result),
                 Err(error @ Error::OutcomeUnknown { .. }) if request.operation.is_command() => {
-                    attempts.may_have_happened = !mutated("remote/unknown-outcome-forgotten");
+                    attempts.may_have_happened = true;
+                    attempts.may_have_happened &= !mutated("remote/unknown-outcome-forgotten");
                     if !is_repeatable {
                         return Err(error);
                     }
