@@ -97,7 +97,7 @@ fn collect_bug_names(directory: &Path, names: &mut BTreeSet<String>) {
     for path in fs::read_dir(directory).unwrap().map(|file| file.unwrap().path()) {
         if path.is_dir() {
             collect_bug_names(&path, names);
-        } else {
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
             let text = fs::read_to_string(&path).unwrap();
             let found = text.split("mutated(\"").skip(1).filter_map(|rest| rest.split_once('"'));
             names.extend(found.map(|(name, _)| name.to_owned()));
