@@ -40,6 +40,8 @@ pub(crate) struct Dialer {
     pub(crate) outbox: Arc<Outbox>,
     /// Whether the next attempt uses the secret's alternative key, if any. Toggled whenever the proof of the secret fails.
     pub(crate) secret_refused: AtomicBool,
+    /// Whether an attempt has recorded a refusal since this dialer last found no listener.
+    pub(crate) has_recorded_refusal: AtomicBool,
 }
 
 /// The dialled address, and the connection after its handshake.
@@ -115,6 +117,12 @@ impl Dialer {
                 self.on_disconnected(&close_reason);
                 // A reset alone proves nothing: a live peer accepts the next connection.
                 let is_refused = matches!(&close_reason, CloseReason::Io(error) if error.kind() == std::io::ErrorKind::ConnectionRefused);
+                if matches!(close_reason, CloseReason::Refused(_) | CloseReason::RefusedByPeer { .. }) {
+                    self.has_recorded_refusal.store(true, Ordering::Relaxed);
+                } else if is_refused && self.has_recorded_refusal.swap(false, Ordering::Relaxed) {
+                    // The process of that handshake has ended. Its end during a TLS handshake also looks like a refusal.
+                    self.registry.clear_refusal(self.peer);
+                }
                 if is_refused && std::mem::take(was_connected) {
                     self.registry.inbox.push_event(TransportEvent::Down(self.peer));
                 }

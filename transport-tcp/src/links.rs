@@ -96,6 +96,7 @@ impl Links {
                 purpose,
                 outbox: Arc::clone(outbox),
                 secret_refused: AtomicBool::new(false),
+                has_recorded_refusal: AtomicBool::new(false),
             };
             self.tasks.spawn_on(dialer.run().in_current_span(), &self.runtime)
         };

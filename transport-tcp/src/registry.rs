@@ -275,7 +275,7 @@ impl Registry {
         }
     }
 
-    /// Records that `peer` accepted this node, which clears the last refusal.
+    /// Clears the last refusal, because `peer` has accepted this node or no longer listens.
     pub(crate) fn clear_refusal(&self, peer: NodeId) {
         self.state().peers.entry(peer).and_modify(|refusal| *refusal = None);
     }

@@ -33,6 +33,23 @@ async fn repeated_refusal_by_peer_is_reported_once() {
 }
 
 #[tokio::test]
+async fn refusal_by_peer_that_no_longer_listens_leaves_the_status() {
+    let (mut a, b) = Member::dialling(config()).await;
+    let mut raw_peer = RawPeer { stream: b.accept().await.unwrap().0 };
+    assert_eq!(raw_peer.read_frame().await.unwrap().kind, HELLO);
+    raw_peer.write(&RawFrame { kind: REFUSAL, ..RawFrame::hello(b"\x02another cluster") }.bytes()).await;
+    a.refusal().await;
+    let is_shown = || a.tcp.peers()[0].refusal.as_ref().is_some_and(|it| it.kind == PeerRefusalKind::Cluster);
+    assert!(is_shown());
+    drop(b);
+    let begun = Instant::now();
+    while is_shown() {
+        assert!(begun.elapsed() < Duration::from_secs(30), "the status still shows the refusal");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+#[tokio::test]
 async fn repeated_refusal_of_peer_is_reported_once() {
     let (mut a, at, _reserved_port) = Member::alone().await;
     let other = Identity { cluster: ClusterName::new("plantation").unwrap(), ..identity(2) };
