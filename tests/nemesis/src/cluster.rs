@@ -255,7 +255,7 @@ impl Cluster {
         lock(&self.members).entry(id).and_modify(|member| member.is_leaving = true);
     }
 
-    /// Kills a member for good, and deletes its data directory.
+    /// Kills a member permanently, and deletes its data directory.
     pub(crate) fn retire(&self, id: u64) -> Result<()> {
         self.reap()?;
         let member = lock(&self.members).remove(&id);
