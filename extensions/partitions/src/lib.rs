@@ -82,6 +82,8 @@ pub use recovery::plan::{MapRecovery, PartitionRecovery, RecoveryPlan, Survivor}
 pub use remote::builder::RemoteBuilder;
 pub use remote::client::RemotePartitions;
 pub use remote::config::RemoteConfig;
+#[doc(hidden)]
+pub use remote::host_channel::HostChannel;
 pub use remote::policy::ClientPolicy;
 pub use report::{
     GroupHealth, GroupReport, HostReport, HostState, PartitionReport, ReplicaReport, ReplicaRole, Report,

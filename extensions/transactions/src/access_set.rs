@@ -2,16 +2,18 @@
 
 use bytes::Bytes;
 use quorate_partitions::KeyRange;
+use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use crate::error::Error;
 use crate::protocol::{Access, KEY_BYTES_MAX, Probe, TRANSACTION_BYTES_MAX};
+use crate::transaction::{SCANS_MAX, TRANSACTION_KEYS_MAX};
 
 /// The accesses of a run without their values.
 pub(crate) type Probes = SmallVec<[Probe; 2]>;
 
 /// The read set and write set of one run of the closure.
-#[derive(Default)]
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct AccessSet {
     /// The accesses, in the order in which their keys were first used.
     pub(crate) accesses: Vec<Access>,
@@ -45,6 +47,14 @@ impl AccessSet {
             is_write: write.is_some(),
         };
         self.accesses.iter().map(probe).collect()
+    }
+
+    /// Checks the limits of a set that has come from a client.
+    pub(crate) fn check_limits(&self) -> Result<(), Error> {
+        check_limit(self.accesses.len(), TRANSACTION_KEYS_MAX, "keys")?;
+        check_limit(self.inherited.len(), TRANSACTION_KEYS_MAX, "keys")?;
+        check_limit(self.ranges.len(), SCANS_MAX, "scans")?;
+        self.accesses.iter().try_for_each(|access| check_key(&access.key))
     }
 
     /// Checks that the transaction stays within its size limit when `added` bytes are added.

@@ -9,6 +9,9 @@ use crate::name::TransactionName;
 use crate::protocol::{HOLDS_MAX, Refusal};
 use crate::time::{ClockAhead, HybridTime};
 
+/// The reason why a request fails before the first map has arrived.
+pub(crate) const NO_MAP: &str = "the map of partitions is not known yet";
+
 /// The error of a transaction or a read. Only after [`OutcomeUnknown`](Self::OutcomeUnknown) may the call have changed something.
 ///
 /// An error describes only the call that returns it. [`Table::outcome`](crate::Table::outcome) returns the outcome of an earlier call
@@ -123,7 +126,7 @@ impl Error {
     }
 
     pub(crate) fn no_map() -> Self {
-        Self::unavailable("the map of partitions is not known yet")
+        Self::unavailable(NO_MAP)
     }
 
     pub(crate) fn loading() -> Self {

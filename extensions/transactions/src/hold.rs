@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use futures::channel::oneshot;
 use quorate_partitions::KeyRange;
-use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 use crate::coordinator::Coordinator;
@@ -30,16 +29,17 @@ pub struct HistoryHold {
 
 impl HistoryHold {
     /// Holds `range` at a current timestamp.
-    pub(crate) async fn acquire(
-        coordinator: &Arc<Coordinator>,
-        runtime: &Handle,
-        range: KeyRange,
-    ) -> Result<Self, Error> {
+    pub(crate) async fn acquire(coordinator: &Arc<Coordinator>, range: KeyRange) -> Result<Self, Error> {
         let deadline = coordinator.deadline();
         let try_acquire = || async {
             let (timestamp, id) = (coordinator.timestamp_of(&range, deadline).await?, coordinator.roll());
             let (keep, dropped) = oneshot::channel();
-            let task = runtime.spawn(coordinator.clone().keep_hold(id, timestamp, range.clone(), dropped));
+            let task = coordinator.runtime().spawn(coordinator.clone().keep_hold(
+                id,
+                timestamp,
+                range.clone(),
+                dropped,
+            ));
             let hold = Self { coordinator: coordinator.clone(), timestamp, range: range.clone(), keep, task };
             match coordinator.renew_hold(id, timestamp, &range, deadline).await {
                 // A partition collected the timestamp before the hold arrived. The retry chooses a newer timestamp.

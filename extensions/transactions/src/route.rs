@@ -1,13 +1,15 @@
 //! [`Route`]: the coordinator's interface to the partitions. Tests wrap it to drop, duplicate and delay commands.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
-use consensus_api::{GroupId, NodeId};
+use consensus_api::{GroupId, NodeId, Time};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use quorate_partitions::{Error, KeyRange, Map, MapEntry, Partitions, PartitionsAdmin, Span};
 
 use crate::mutation::mutated;
-use crate::protocol::{Answer, Command, Query, Reply};
+use crate::protocol::{Answer, Command, Query, Reply, TurnRequest, TurnResponse};
 use crate::range::SlotKeys;
 use crate::tablet::Tablet;
 
@@ -46,9 +48,20 @@ pub(crate) trait Route: Send + Sync + 'static {
         None
     }
 
+    /// Returns the host in whose queues a transaction waits for `key`. Returns `None` if this process has its own queues.
+    fn turn_host(&self, _key: &[u8]) -> Option<Arc<dyn TurnHost>> {
+        None
+    }
+
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<Reply, Error>>;
 
     fn query(&self, query: Query, freshness: Freshness) -> BoxFuture<'_, Result<Answer, Error>>;
+}
+
+/// A host that queues the transactions of a remote table.
+pub(crate) trait TurnHost: Send + Sync {
+    /// Sends `request` at most once, and waits for the response until `deadline`.
+    fn request(&self, request: TurnRequest, deadline: Time) -> BoxFuture<'_, Result<TurnResponse, Error>>;
 }
 
 /// Returns the keys of the partition of `key`. The halves of a split count as 2 partitions from its start.

@@ -33,7 +33,6 @@ use crate::view::View;
 #[derive(Clone)]
 pub struct Table {
     coordinator: Arc<Coordinator>,
-    runtime: Handle,
     /// The flush task, the sweeper, and the task that serves the queues of contended keys. Dropping the set aborts them.
     _tasks: Arc<JoinSet<()>>,
 }
@@ -67,12 +66,12 @@ impl Table {
             "cannot be drawn: the system gives no random numbers; allow this process the call getrandom";
         let seed = config.seed.map_or_else(getrandom::u64, Ok);
         let seed = seed.map_err(|_| StartError::Options { field: "seed", problem })?;
-        let coordinator = Arc::new(Coordinator::new(route, clock, config, seed));
+        let coordinator = Arc::new(Coordinator::new(route, clock, config, seed, runtime.clone()));
         let mut tasks = JoinSet::new();
         tasks.spawn_on(coordinator.clone().run_flush_task(), &runtime);
         tasks.spawn_on(coordinator.clone().sweep(), &runtime);
         tasks.spawn_on(coordinator.clone().serve_queues(), &runtime);
-        Ok(Self { coordinator, runtime, _tasks: Arc::new(tasks) })
+        Ok(Self { coordinator, _tasks: Arc::new(tasks) })
     }
 
     pub(crate) fn coordinator(&self) -> &Coordinator {
@@ -182,7 +181,7 @@ impl Table {
     /// # Errors
     /// As [`scan`](Self::scan); [`Error::Refused`] if a partition already has 16 holds, or a host runs an older version.
     pub async fn hold(&self, range: KeyRange) -> Result<HistoryHold, Error> {
-        HistoryHold::acquire(&self.coordinator, &self.runtime, range).await
+        HistoryHold::acquire(&self.coordinator, range).await
     }
 
     /// Returns the handle of the bulk load `id`. The ID must identify the loaded data, because a partition that has finished a load

@@ -22,7 +22,7 @@ use crate::view::decode;
 /// Maximum number of keys that one transaction reads or writes, including the keys that its scans return.
 pub const TRANSACTION_KEYS_MAX: usize = 4096;
 /// Maximum number of scans in one transaction.
-const SCANS_MAX: usize = 64;
+pub(crate) const SCANS_MAX: usize = 64;
 /// Maximum number of partitions that the scans of one transaction cover. A partition counts once for each scan.
 const SCANNED_PARTS_MAX: usize = 4096;
 /// Maximum bytes of the values that one scan in a transaction reads.

@@ -19,6 +19,7 @@ use crate::remote::config::RemoteConfig;
 use crate::remote::connection::Connector;
 use crate::remote::directory::Directory;
 use crate::remote::dispatcher::{Dispatcher, decode, reason_of};
+use crate::remote::host_channel::HostChannel;
 use crate::remote::protocol::Operation;
 use crate::remote::sequences::Sequences;
 use crate::router::{ScanCursor, group_by_partition};
@@ -81,6 +82,12 @@ impl<S: Partition> RemotePartitions<S> {
     #[doc(hidden)]
     pub fn admin(&self) -> Option<PartitionsAdmin> {
         self.admin.clone()
+    }
+
+    /// Returns a channel to the host that currently gets the requests for `key`.
+    #[doc(hidden)]
+    pub fn channel_for(&self, key: &[u8]) -> Option<HostChannel> {
+        HostChannel::open(self.shared.dispatcher.clone(), self.group_of([key]))
     }
 
     /// Returns the options of this client.

@@ -126,7 +126,7 @@ impl Dispatcher {
     }
 
     /// Returns the request for `operation`. Checks the size, because a host closes the connection at an oversized request.
-    fn request(&self, group: Option<GroupId>, operation: Operation) -> Result<Request, Error> {
+    pub(super) fn request(&self, group: Option<GroupId>, operation: Operation) -> Result<Request, Error> {
         let directory = self.directory();
         if operation.payload_bytes() > directory.payload_bytes_max {
             return Err(Error::too_large(operation.payload_bytes(), directory.payload_bytes_max));
@@ -134,23 +134,34 @@ impl Dispatcher {
         Ok(Request { cluster: directory.cluster, group, operation })
     }
 
-    /// Sends `request` to the best host once, and records what the response says about that host.
+    /// Sends `request` to the best host once.
     async fn attempt(&self, request: &Request, attempts: &mut Attempts) -> Result<Bytes, Error> {
         let target = self.directory().choose(request.group, &attempts.tried);
         let target =
             target.ok_or_else(|| Error::refused("the client knows no host; configure an address"))?;
         attempts.tried.push(target.address.clone());
         let deadline = attempts.deadline.min(self.clock.now() + attempts.timeout);
-        let response = self.call(&target, request, deadline).await;
+        let outcome = self.send_to(&target, request, deadline).await;
         if self.clock.now() >= deadline {
             attempts.timeout = attempts.timeout.saturating_mul(2);
         }
+        outcome
+    }
+
+    /// Sends `request` to `target` once, and records what the response says about that host.
+    pub(super) async fn send_to(
+        &self,
+        target: &Target,
+        request: &Request,
+        deadline: Time,
+    ) -> Result<Bytes, Error> {
+        let response = self.call(target, request, deadline).await;
         let Response { epoch, leader, outcome } = response.map_err(|undelivered| undelivered.error)?;
         if let Some(group) = request.group {
             self.directory().record_leader(group, leader);
         }
         match outcome {
-            Err(Error::Apart) => self.fetch_map(&target, epoch, attempts.deadline).await,
+            Err(Error::Apart) => self.fetch_map(target, epoch, deadline).await,
             Err(Error::Stopped) => self.directory().record_health(&target.address, false),
             // A timeout may have been the fault of an unavailable partition, and not of this host.
             Ok(_) => self.directory().record_health(&target.address, true),

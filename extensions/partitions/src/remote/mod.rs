@@ -10,6 +10,7 @@ pub(crate) mod config;
 pub(crate) mod connection;
 mod directory;
 mod dispatcher;
+pub(crate) mod host_channel;
 pub(crate) mod policy;
 pub(crate) mod protocol;
 mod sequences;

@@ -2,8 +2,13 @@
 
 use bytes::Bytes;
 use client::Permission;
+use futures::future::BoxFuture;
 
+use crate::error::Error;
 use crate::partition::Partition;
+
+/// The reason for refusing a [`HostChannel`](crate::HostChannel)'s request on a host whose policy serves none.
+pub(crate) const NO_CALLS: &str = "the host serves only commands and queries";
 
 /// A host's rules for the commands of remote clients. Pass a policy to [`Partitions::serve_with`](crate::Partitions::serve_with).
 ///
@@ -22,5 +27,11 @@ pub trait ClientPolicy<S: Partition>: Send + Sync + 'static {
     /// Returns the bytes that clients get from [`RemotePartitions::settings`](crate::RemotePartitions::settings).
     fn settings(&self) -> Bytes {
         Bytes::new()
+    }
+
+    /// Serves a request from a [`HostChannel`](crate::HostChannel). The client has at least [`Permission::Write`].
+    #[doc(hidden)]
+    fn call(&self, _request: Bytes) -> BoxFuture<'_, Result<Bytes, Error>> {
+        Box::pin(async { Err(Error::refused(NO_CALLS)) })
     }
 }

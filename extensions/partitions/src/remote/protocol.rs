@@ -40,6 +40,8 @@ pub(crate) enum Operation {
     Command(Bytes),
     /// Executes a command unless its partition has applied a command with this ID. The result is a [`Once`](crate::shard::once::Once).
     CommandOnce { id: RequestId, command: Bytes },
+    /// Runs [`ClientPolicy::call`](crate::ClientPolicy::call) on the host that receives the request.
+    Call(Bytes),
 }
 
 impl Operation {
@@ -49,13 +51,14 @@ impl Operation {
             Self::Describe { .. } | Self::Addresses => 0,
             Self::Query { query: payload, .. }
             | Self::Command(payload)
+            | Self::Call(payload)
             | Self::CommandOnce { command: payload, .. } => payload.len(),
         }
     }
 
     /// Returns true if the operation may change the state of a partition.
     pub(crate) const fn is_command(&self) -> bool {
-        matches!(self, Self::Command(_) | Self::CommandOnce { .. })
+        matches!(self, Self::Command(_) | Self::CommandOnce { .. } | Self::Call(_))
     }
 }
 

@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::handle::Partitions;
 use crate::map::Map;
 use crate::partition::Partition;
-use crate::remote::policy::ClientPolicy;
+use crate::remote::policy::{ClientPolicy, NO_CALLS};
 use crate::remote::protocol::{Addresses, Description, Operation, Request, Response};
 use crate::server::encoded;
 use crate::shard::request::{ShardCommand, ShardQuery, command_bytes, encode_with_header, query_bytes};
@@ -70,6 +70,10 @@ impl<S: Partition> Service<S> {
             Operation::CommandOnce { id, command } => {
                 encoded(&router.propose_once(id, &self.rewrite(command, granted)?).await?, true)
             }
+            Operation::Call(request) => match &self.policy {
+                Some(policy) => policy.call(request).await,
+                None => Err(Error::refused(NO_CALLS)),
+            },
         }
     }
 
@@ -127,6 +131,7 @@ impl<S: Partition> Extension for Service<S> {
             Operation::Command(command) => self.permission_of(command),
             // The partition stores a record of the command, whatever the command does.
             Operation::CommandOnce { command, .. } => self.permission_of(command).max(Permission::Write),
+            Operation::Call(_) => Permission::Write,
         }
     }
 

@@ -10,16 +10,16 @@ use bytes::Bytes;
 use consensus_api::Time;
 use futures::channel::oneshot;
 use futures::future::join_all;
-use quorate_partitions::KeyRange;
+use quorate_partitions::{Error as RouteError, KeyRange};
 
 use crate::access_set::AccessSet;
 use crate::coordinator::key_queue::{PendingCommit, Signal};
 use crate::coordinator::turns::Pipeline;
 use crate::coordinator::{ByGroup, Coordinator, Turns, entry};
-use crate::error::Error;
+use crate::error::{Error, NO_MAP};
 use crate::mutation::mutated;
 use crate::name::{Attempt, TransactionName};
-use crate::protocol::{Access, Commit, Conditions, HeldKey, Keys, Reply, Step, Verdict};
+use crate::protocol::{Access, AttemptFailure, Commit, Conditions, Keys, Proposal, Reply, Step, Verdict};
 use crate::route::Freshness;
 use crate::time::HybridTime;
 
@@ -64,16 +64,11 @@ struct Locked {
     ranges: Vec<KeyRange>,
 }
 
-/// The reason why an attempt did not commit.
-enum AttemptFailure {
-    /// The attempt conflicted with this lock.
-    Locked(HeldKey),
-    Failed(Error),
-}
-
-impl From<Error> for AttemptFailure {
-    fn from(error: Error) -> Self {
-        Self::Failed(error)
+/// Returns the commit in the primary's response.
+fn commit_of(reply: Reply) -> Result<Commit, AttemptFailure> {
+    match reply {
+        Reply::Decided(Verdict::Committed(commit)) => Ok(commit),
+        rejection => Err(AttemptFailure::Rejected(rejection)),
     }
 }
 
@@ -87,13 +82,41 @@ impl Coordinator {
         turns: &mut Turns,
         deadline: Time,
     ) -> Result<Commit, Error> {
-        let attempt = Attempt { name, number: self.roll() };
+        let attempt = Attempt { name: name.clone(), number: self.roll() };
         let after = self.now().max(self.time_upper_bound()?.unwrap_or_default());
+        let proposal = Proposal { attempt, after, access_set, encoded_result };
+        let decided = if turns.is_remote() {
+            Box::pin(self.run_attempt_on_host(proposal, turns, deadline)).await
+        } else {
+            self.run_attempt(proposal, turns, deadline).await
+        };
+        match decided {
+            Ok(commit) => self.acknowledge(&name, commit, deadline).await,
+            // Waiting for another lock cannot deadlock here, because the release of this attempt's locks is already queued.
+            Err(AttemptFailure::Rejected(Reply::Conflict(Some(held_key)))) => {
+                self.resolve_and_release(held_key, deadline).await.and(Err(Error::Conflict))
+            }
+            Err(AttemptFailure::Rejected(reply)) => Err(self.error_of(name, reply)),
+            Err(AttemptFailure::Undelivered(error)) => Err(Error::of_route(error)),
+            Err(AttemptFailure::Unknown) => Err(Error::OutcomeUnknown { name }),
+        }
+    }
+
+    /// Sends the prepares and the commit of an attempt, and queues the release of its locks.
+    pub(super) async fn run_attempt(
+        &self,
+        proposal: Proposal,
+        turns: &mut Turns,
+        deadline: Time,
+    ) -> Result<Commit, AttemptFailure> {
+        let Proposal { attempt, after, access_set, encoded_result } = proposal;
         let mut pipeline = turns.begin_commit(&access_set.accesses);
-        let (primary, secondaries, locked) = self.divide(access_set, &attempt.name.primary, turns)?;
+        let no_map = |_| AttemptFailure::Undelivered(RouteError::Unavailable { reason: NO_MAP.to_owned() });
+        let (primary, secondaries, locked) =
+            self.divide(access_set, &attempt.name.primary, turns).map_err(no_map)?;
         if let Some(pipeline) = &pipeline {
             // A secondary locks its keys until the decision, so only commits in the primary can follow each other without waiting.
-            if turns.is_exclusive() || primary.conditions.tickets.len() < turns.tickets().count() {
+            if turns.is_exclusive || primary.conditions.tickets.len() < turns.tickets().count() {
                 self.await_predecessors(pipeline, |commit| &commit.committed).await?;
             } else {
                 turns.hand_off(pipeline);
@@ -108,29 +131,21 @@ impl Coordinator {
             let commit = primary.into_commit(attempt.clone(), after, locked.clone(), encoded_result);
             self.decide(&attempt, commit, pipeline.as_mut().and_then(|it| it.sent.take()), deadline).await
         };
-        let decided: Result<Commit, AttemptFailure> = decided.await;
+        let decided = decided.await;
 
         match &decided {
             Ok(commit) if commit.number == attempt.number => {
                 self.finish_commit(&attempt, locked.keys, &locked.ranges, commit.time);
-                if let Some(pipeline) = pipeline.take() {
+                if let Some(pipeline) = pipeline {
                     turns.hand_off(&pipeline);
                     let _ = pipeline.committed.send(());
                 }
             }
             // The locks stay. A request that finds them asks the primary for the outcome.
-            Err(AttemptFailure::Failed(Error::OutcomeUnknown { .. })) => {}
+            Err(AttemptFailure::Unknown) => {}
             _ => self.finish_abort(&attempt, locked.keys, &locked.ranges),
         }
-        drop(pipeline);
-        match decided {
-            Ok(commit) => self.acknowledge(&attempt.name, commit, deadline).await,
-            Err(AttemptFailure::Failed(error)) => Err(error),
-            // Waiting for another lock cannot deadlock here, because the release of this attempt's locks is already queued.
-            Err(AttemptFailure::Locked(held_key)) => {
-                self.resolve_and_release(held_key, deadline).await.and(Err(Error::Conflict))
-            }
-        }
+        decided
     }
 
     /// Waits for an event of each commit from which the transaction has inherited a value. Fails if any of these commits has failed.
@@ -138,16 +153,16 @@ impl Coordinator {
         &self,
         pipeline: &Pipeline,
         event: fn(&PendingCommit) -> &Signal,
-    ) -> Result<(), Error> {
+    ) -> Result<(), AttemptFailure> {
         for commit in &pipeline.predecessors {
             if !self.await_signal(event(commit)).await {
-                return Err(Error::Conflict);
+                return Err(AttemptFailure::CONFLICT);
             }
         }
         Ok(())
     }
 
-    /// Divides a transaction between its primary and its secondaries.
+    /// Divides a transaction between its primary and its secondaries. Fails only if there is no map.
     fn divide(
         &self,
         access_set: AccessSet,
@@ -221,9 +236,9 @@ impl Coordinator {
         deadline: Time,
     ) -> Result<HybridTime, AttemptFailure> {
         let step = share.into_prepare(attempt.clone(), after);
-        match self.send(step, deadline).await.map_err(Error::of_route)? {
+        match self.send(step, deadline).await.map_err(AttemptFailure::Undelivered)? {
             Reply::Prepared(time) => Ok(time),
-            refusal => Err(self.failure_of(&attempt.name, refusal)),
+            rejection => Err(AttemptFailure::Rejected(rejection)),
         }
     }
 
@@ -235,45 +250,46 @@ impl Coordinator {
         mut sent: Option<oneshot::Sender<()>>,
         deadline: Time,
     ) -> Result<Commit, AttemptFailure> {
-        let unknown = || Error::OutcomeUnknown { name: attempt.name.clone() };
         let mut sending = pin!(self.send(commit, deadline));
         let reply = poll_fn(|cx| {
             let polled = sending.as_mut().poll(cx);
             sent.take().into_iter().for_each(|sent| _ = sent.send(()));
             polled
         });
-        let reply = match reply.await {
-            Ok(reply) => reply,
-            Err(error) if !error.may_have_happened() => return Err(Error::of_route(error).into()),
+        match reply.await {
+            Ok(reply) => commit_of(reply),
+            Err(error) if !error.may_have_happened() => Err(AttemptFailure::Undelivered(error)),
             Err(error) => {
                 if mutated("coordinator/silence-taken-for-abort") {
-                    return Err(Error::of_route(error).into());
+                    return Err(AttemptFailure::Undelivered(error));
                 }
-                // The commit may still be in flight. Of commit and abort, the first in the primary's log wins.
-                match self.retry(deadline, || self.abort(attempt, deadline)).await {
-                    Ok(Verdict::Forgotten { .. }) | Err(_) => return Err(unknown().into()),
-                    Ok(verdict) => Reply::Decided(verdict),
-                }
+                self.abort_unless_committed(attempt, deadline).await
             }
-        };
-        match reply {
-            Reply::Decided(Verdict::Committed(commit)) => Ok(commit),
-            refusal => Err(self.failure_of(&attempt.name, refusal)),
         }
     }
 
-    fn failure_of(&self, name: &TransactionName, refusal: Reply) -> AttemptFailure {
-        AttemptFailure::Failed(match refusal {
-            Reply::Conflict(Some(held_key)) => return AttemptFailure::Locked(held_key),
-            Reply::Conflict(None) | Reply::Decided(Verdict::Aborted | Verdict::Committed(_)) => {
-                Error::Conflict
-            }
-            Reply::Decided(Verdict::Withdrawn) => Error::Withdrawn { name: name.clone() },
-            Reply::Decided(Verdict::Forgotten { .. }) => Error::Forgotten { name: name.clone() },
+    /// Decides an attempt whose commit may still be in flight. Of commit and abort, the first in the primary's log wins.
+    pub(super) async fn abort_unless_committed(
+        &self,
+        attempt: &Attempt,
+        deadline: Time,
+    ) -> Result<Commit, AttemptFailure> {
+        match self.retry(deadline, || self.abort(attempt, deadline)).await {
+            Ok(Verdict::Forgotten { .. }) | Err(_) => Err(AttemptFailure::Unknown),
+            Ok(verdict) => commit_of(Reply::Decided(verdict)),
+        }
+    }
+
+    /// Converts a partition's rejection of an attempt under `name`.
+    fn error_of(&self, name: TransactionName, rejection: Reply) -> Error {
+        match rejection {
+            Reply::Conflict(_) | Reply::Decided(Verdict::Aborted | Verdict::Committed(_)) => Error::Conflict,
+            Reply::Decided(Verdict::Withdrawn) => Error::Withdrawn { name },
+            Reply::Decided(Verdict::Forgotten { .. }) => Error::Forgotten { name },
             Reply::ClockAhead(refused) => self.clock_error(refused),
             Reply::Refused(refusal) => Error::of_refusal(refusal, name.created_at),
             Reply::Done | Reply::Prepared(_) | Reply::Queued(_) => Error::unexpected(),
-        })
+        }
     }
 
     /// Performs the clock-bound wait for a commit. No lock is held for the wait: the secondary partitions finish concurrently.

@@ -6,34 +6,41 @@
 //!
 //! Turns are pipelined: a transaction hands its written value to the next transaction before its own commit is decided, so several
 //! commits share a round of consensus. The partition validates such a read by value, and rejects it if the earlier commit failed.
+//!
+//! The transactions of [remote tables](super::remote_turns) wait in these queues too.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::Time;
 use futures::FutureExt;
 use futures::channel::oneshot;
-use futures::future::{Shared, select};
+use futures::future::{BoxFuture, Shared, select};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use crate::coordinator::{BACKOFF_MAX, BACKOFF_MIN, Coordinator, locked};
-use crate::protocol::{Answer, Place, Query, QueueAction, Reply, Step, TicketUse, Write};
+use crate::protocol::{Answer, Claim, Place, Query, QueueAction, Reply, Step, TicketUse, Write};
 use crate::route::Freshness;
 use crate::time::{sleep_until, within};
 
 /// Maximum number of undecided commits on one key. If a commit fails, the transactions that follow it run again.
 const PIPELINE_MAX: usize = 16;
 /// Number of times that a ticket is renewed within `lock_timeout`, after which it expires.
-const RENEWALS_PER_TIMEOUT: u32 = 4;
+pub(super) const RENEWALS_PER_TIMEOUT: u32 = 4;
 /// Number of times that a coordinator polls its place within the estimated wait.
 const POLLS_PER_WAIT: u32 = 8;
 
-/// An event of a commit. It fails if the commit ends without the event.
-pub(super) type Signal = Shared<oneshot::Receiver<()>>;
+/// An event of a commit. It yields false if the commit ends without the event.
+pub(super) type Signal = Shared<BoxFuture<'static, bool>>;
+
+/// Returns a new signal, and the sender that raises it.
+pub(super) fn signal() -> (oneshot::Sender<()>, Signal) {
+    let (sender, receiver) = oneshot::channel();
+    (sender, receiver.map(|received| received.is_ok()).boxed().shared())
+}
 
 /// A commit of a transaction that has held a turn. The commit may be undecided.
 pub(super) struct PendingCommit {
@@ -57,17 +64,13 @@ pub(super) struct Turn {
 }
 
 /// A transaction that waits for a turn.
-pub(super) struct Waiter {
-    pub(super) is_writer: bool,
-    /// False if the transaction waits only because the queue existed.
-    pub(super) has_conflicted: bool,
-    /// Maximum duration of the turn.
-    pub(super) duration: Duration,
+struct Waiter {
+    claim: Claim,
     /// Dropped if the transaction should continue without a turn.
-    pub(super) grant: oneshot::Sender<Turn>,
+    grant: oneshot::Sender<Turn>,
 }
 
-/// The waiters of one key, by deadline and arrival.
+/// The waiters of one key, by the start of their transactions and by arrival.
 type Waiters = BTreeMap<(Time, u64), Waiter>;
 
 /// The waiting transactions of a coordinator.
@@ -92,14 +95,21 @@ impl KeyQueues {
         locked(&self.state).by_key.contains_key(key)
     }
 
-    pub(super) fn push(&self, key: &Bytes, deadline: Time, waiter: Waiter) {
+    /// Adds a waiter whose transaction has `started` at that time. The receiver fails if the transaction should continue without a turn.
+    pub(super) fn push(&self, key: &Bytes, started: Time, claim: Claim) -> oneshot::Receiver<Turn> {
+        let (grant, granted) = oneshot::channel();
         let state = &mut *locked(&self.state);
         if !state.by_key.contains_key(key) {
             state.unserved.push(key.clone());
             self.notify.notify_one();
         }
         state.arrivals += 1;
-        state.by_key.entry(key.clone()).or_default().insert((deadline, state.arrivals), waiter);
+        state
+            .by_key
+            .entry(key.clone())
+            .or_default()
+            .insert((started, state.arrivals), Waiter { claim, grant });
+        granted
     }
 
     /// Calls `work` with the waiters of `key`. The first waiter has not been cancelled.
@@ -159,7 +169,7 @@ impl Coordinator {
                 let place = self.change_queue(&key, ticket, QueueAction::Leave).await;
                 let is_contended = place.is_some_and(|place| place.len > 0);
                 // Otherwise a single client would keep the queue alive, because its next transaction arrives while the ticket is removed.
-                if self.queues.remove_unless(&key, |waiter| is_contended || waiter.has_conflicted) {
+                if self.queues.remove_unless(&key, |waiter| is_contended || waiter.claim.has_conflicted) {
                     return;
                 }
             }
@@ -180,15 +190,16 @@ impl Coordinator {
         }
     }
 
-    /// Joins the queue, and waits until the ticket is first, has expired, or has no waiter left. Returns `None` if the queue is unusable.
+    /// Joins the queue, and waits until the ticket is first or has expired. Returns `None` if the queue is unusable.
+    ///
+    /// The ticket keeps its place without waiters, because a remote transaction is absent between 2 requests.
     async fn wait_until_first(&self, key: &Bytes, ticket: u64, replaces: Option<u64>) -> Option<Place> {
-        let is_writer = self.queues.with(key, |waiters| waiters.values().any(|waiter| waiter.is_writer));
+        let is_writer =
+            self.queues.with(key, |waiters| waiters.values().any(|waiter| waiter.claim.is_writer));
         let mut place = self.change_queue(key, ticket, QueueAction::Join { is_writer, replaces }).await?;
         let (joined, first_position) = (self.clock.now(), place.position?);
         let (mut renewed, mut observed) = (joined, (joined, place.sequence));
-        while let Some(position @ 1..) = place.position
-            && self.queues.len(key) > 0
-        {
+        while let Some(position @ 1..) = place.position {
             let per_ticket = self.clock.now().since(joined) / (first_position.saturating_sub(position) + 1);
             let backoff =
                 (per_ticket.saturating_mul(position) / POLLS_PER_WAIT).clamp(BACKOFF_MIN, BACKOFF_MAX);
@@ -249,7 +260,7 @@ impl Coordinator {
             let Some((_, waiter)) = self.queues.with(key, Waiters::pop_first) else { break };
             remaining -= 1;
             let ticket = TicketUse { key: key.clone(), id: ticket, is_last: is_contended && remaining == 0 };
-            let ((handoff, handed), expires) = (oneshot::channel(), self.clock.now() + waiter.duration);
+            let ((handoff, handed), expires) = (oneshot::channel(), self.clock.now() + waiter.claim.duration);
             let turn = Turn {
                 ticket,
                 expires,
@@ -275,6 +286,6 @@ impl Coordinator {
 
     /// Waits up to `lock_timeout` for an event of a commit. Returns true if the event has occurred.
     pub(super) async fn await_signal(&self, signal: &Signal) -> bool {
-        within(&*self.clock, self.short_deadline(), signal.clone()).await == Some(Ok(()))
+        within(&*self.clock, self.short_deadline(), signal.clone()).await == Some(true)
     }
 }

@@ -1,6 +1,7 @@
 //! [`Coordinator`]: a host's side of the transaction protocol. No other host needs its state, so its crash blocks no transaction.
 
 mod commit;
+mod hosted_turns;
 mod jobs;
 mod key_queue;
 mod loading;
@@ -9,6 +10,7 @@ mod lock_resolution;
 mod maintenance;
 mod outbox;
 mod reading;
+mod remote_turns;
 mod scanning;
 mod sweeper;
 mod timing;
@@ -21,9 +23,12 @@ use bytes::Bytes;
 use consensus_api::{Clock, GroupId, Prng, Time};
 use quorate_partitions::{Error as RouteError, Span};
 use smallvec::SmallVec;
+use tokio::runtime::Handle;
 
+use self::hosted_turns::HostedTurns;
 use self::key_queue::KeyQueues;
 use self::outbox::Outbox;
+use self::remote_turns::RemoteQueues;
 use self::timing::Timing;
 pub(crate) use self::turns::{Inheritance, Turns};
 use crate::config::TableConfig;
@@ -60,7 +65,10 @@ pub(crate) struct Coordinator {
     prng: Mutex<Prng>,
     outbox: Outbox,
     queues: KeyQueues,
+    hosted_turns: HostedTurns,
+    remote_queues: RemoteQueues,
     slot_keys: SlotKeys,
+    runtime: Handle,
 }
 
 /// Locks a mutex and ignores poisoning: the data behind this module's mutexes is consistent after every statement.
@@ -69,11 +77,33 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Coordinator {
-    pub(crate) fn new(route: Box<dyn Route>, clock: Arc<dyn Clock>, config: TableConfig, seed: u64) -> Self {
+    pub(crate) fn new(
+        route: Box<dyn Route>,
+        clock: Arc<dyn Clock>,
+        config: TableConfig,
+        seed: u64,
+        runtime: Handle,
+    ) -> Self {
         let prng = Mutex::new(Prng(seed));
         let timing = Mutex::new(Timing::new(clock.wall(), clock.now()));
-        let (outbox, queues, slot_keys) = Default::default();
-        Self { route, clock, config, timing, prng, outbox, queues, slot_keys }
+        let (outbox, queues, hosted_turns, remote_queues, slot_keys) = Default::default();
+        Self {
+            route,
+            clock,
+            config,
+            timing,
+            prng,
+            outbox,
+            queues,
+            hosted_turns,
+            remote_queues,
+            slot_keys,
+            runtime,
+        }
+    }
+
+    pub(crate) const fn runtime(&self) -> &Handle {
+        &self.runtime
     }
 
     pub(crate) fn route(&self) -> &dyn Route {

@@ -101,13 +101,18 @@ impl Coordinator {
         locked(&self.timing).observed.advance(time);
     }
 
+    /// Returns the highest timestamp that this coordinator has got from a partition.
+    pub(super) fn accepted_time(&self) -> HybridTime {
+        locked(&self.timing).observed.last()
+    }
+
     /// Returns the limits for a command. A timestamp that one partition has accepted is exempt from `clock_ahead_max` in the others: a
     /// majority has confirmed it, and anything after a commit there needs a later timestamp. There is no exemption with the clock-bound
     /// wait, which would have to wait for such a timestamp.
     pub(crate) fn limits_for(&self, step: &Step, resolutions: &[Resolution]) -> Limits {
         let mut limits = self.config.limits();
         let latest = resolutions.iter().map(Resolution::time).fold(step.time(), HybridTime::max);
-        let mut is_accepted = !self.config.clock_bound_wait && latest <= locked(&self.timing).observed.last();
+        let mut is_accepted = !self.config.clock_bound_wait && latest <= self.accepted_time();
         is_accepted &= !mutated("timing/accepted-time-refused");
         if is_accepted {
             limits.clock_ahead_max_ms = u64::MAX;

@@ -10,32 +10,34 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::Time;
-use futures::FutureExt;
 use futures::channel::oneshot;
 use futures::future::join_all;
 
-use crate::coordinator::key_queue::{PendingCommit, Turn, Waiter};
+use crate::coordinator::key_queue::{PendingCommit, Turn, signal};
+use crate::coordinator::remote_turns::RemoteRun;
 use crate::coordinator::{ByGroup, Coordinator};
 use crate::error::Error;
 use crate::mutation::mutated;
-use crate::protocol::{Access, Answer, Probe, Query, TicketUse, Version, Write};
+use crate::protocol::{Access, Answer, Claim, Probe, Query, TicketUse, Version, Write};
 use crate::route::Freshness;
 use crate::time::within;
 
 /// Maximum number of keys for which one transaction queues. It remains optimistic for its other keys.
-const QUEUED_KEYS_MAX: usize = 64;
+pub(super) const QUEUED_KEYS_MAX: usize = 64;
 
 /// The contended keys of a transaction, and its turns. It lasts through all runs of the closure.
 #[derive(Default)]
 pub(crate) struct Turns {
     /// The keys to queue for; true if the transaction writes the key.
     wanted: BTreeMap<Bytes, bool>,
-    held: Vec<Turn>,
+    pub(super) held: Vec<Turn>,
+    /// The host that has granted `held`, in a remote table.
+    pub(super) remote: Option<RemoteRun>,
     conflicts: u32,
     /// True if the last run did not try to commit, because a key that it wrote has a queue.
     is_diverted: bool,
     /// True after a conflict during a turn. The transaction then leaves the pipeline, and keeps its turns until it has committed.
-    is_exclusive: bool,
+    pub(super) is_exclusive: bool,
     /// The longest run of the closure so far.
     run_time_max: Duration,
 }
@@ -96,15 +98,20 @@ impl Turns {
     /// Gives up all turns.
     pub(crate) fn release(&mut self) {
         self.wanted.clear();
+        self.release_held();
+    }
+
+    pub(super) fn release_held(&mut self) {
         self.held.clear();
+        self.remote = None;
+    }
+
+    pub(super) const fn is_remote(&self) -> bool {
+        self.remote.is_some()
     }
 
     pub(super) fn tickets(&self) -> impl Iterator<Item = &TicketUse> {
         self.held.iter().map(|turn| &turn.ticket)
-    }
-
-    pub(super) const fn is_exclusive(&self) -> bool {
-        self.is_exclusive
     }
 
     /// Returns the signals of a commit of `accesses`, or `None` if no turn is held.
@@ -118,10 +125,9 @@ impl Turns {
                 turn.value.clone_from(&access.write);
             }
         }
-        let ((sent, is_sent), (committed, is_committed)) = (oneshot::channel(), oneshot::channel());
+        let ((sent, is_sent), (committed, is_committed)) = (signal(), signal());
         let written = writes().map(|access| access.key.clone()).collect();
-        let commit =
-            Arc::new(PendingCommit { written, sent: is_sent.shared(), committed: is_committed.shared() });
+        let commit = Arc::new(PendingCommit { written, sent: is_sent, committed: is_committed });
         Some(Pipeline { predecessors, commit, sent: Some(sent), committed })
     }
 
@@ -166,10 +172,11 @@ impl Coordinator {
         }
     }
 
-    /// Fails with [`Error::Conflict`] if a run has written a key that has a queue on this coordinator, and holds no turn for the key. The
+    /// Fails with [`Error::Conflict`] if a run has written a key that is known to have a queue, and holds no turn for the key. The
     /// partition would reject the commit.
     pub(crate) fn check_queues(&self, turns: &mut Turns, accesses: &[Access]) -> Result<(), Error> {
-        for access in accesses.iter().filter(|it| it.write.is_some() && self.queues.contains(&it.key)) {
+        let has_queue = |key| self.queues.contains(key) || self.remote_queues.contains(key);
+        for access in accesses.iter().filter(|it| it.write.is_some() && has_queue(&it.key)) {
             turns.is_diverted |= turns.want(&access.key, true);
         }
         if turns.is_diverted { Err(Error::Conflict) } else { Ok(()) }
@@ -226,21 +233,26 @@ impl Coordinator {
 
     /// Gives up the held turns, and waits for all wanted turns in key order. Returns false if the transaction must continue without turns.
     async fn take_turns(&self, turns: &mut Turns, deadline: Time) -> Result<bool, Error> {
-        turns.held.clear();
+        turns.release_held();
         let duration = self.config.lock_timeout + turns.run_time_max.saturating_mul(2);
-        for (key, is_writer) in turns.wanted.clone() {
-            let (grant, granted) = oneshot::channel();
-            self.queues.push(
-                &key,
-                deadline,
-                Waiter { is_writer, has_conflicted: turns.conflicts > 0, duration, grant },
-            );
-            let Ok(turn) = within(&*self.clock, deadline, granted).await.ok_or(Error::Conflict)? else {
-                turns.release();
-                return Ok(false);
-            };
-            turns.held.push(turn);
+        let (has_conflicted, started) = (turns.conflicts > 0, deadline - self.config.request_deadline);
+        turns.remote = turns.wanted.keys().next().and_then(|key| self.begin_remote_run(key));
+        let take_all = async {
+            let _permit = self.remote_queues.permit(turns.is_remote()).await;
+            for (key, is_writer) in turns.wanted.clone() {
+                let claim = Claim { is_writer, has_conflicted, duration };
+                let turn = match &turns.remote {
+                    Some(run) => self.take_remote_turn(run, key, started, claim).await,
+                    None => self.queues.push(&key, started, claim).await.ok(),
+                };
+                turns.held.push(turn?);
+            }
+            Some(())
+        };
+        let holds_all = within(&*self.clock, deadline, take_all).await.ok_or(Error::Conflict)?.is_some();
+        if !holds_all {
+            turns.release();
         }
-        Ok(true)
+        Ok(holds_all)
     }
 }

@@ -1,6 +1,7 @@
 //! Tables in other processes. A remote table runs the same coordinator as a host, over [`RemotePartitions`].
 //!
 //! No other coordinator needs the state of a coordinator, so a client that dies blocks no transaction: the hosts resolve its locks.
+//! Only a transaction that waits for a contended key is committed by a host.
 
 mod policy;
 mod route;

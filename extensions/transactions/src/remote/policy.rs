@@ -5,11 +5,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use client::Permission;
 use consensus_api::Payload;
-use quorate_partitions::ClientPolicy;
+use futures::future::BoxFuture;
+use quorate_partitions::{ClientPolicy, Error as RouteError};
 use serde::{Deserialize, Serialize};
 
 use crate::config::TableConfig;
-use crate::protocol::{Command, Step};
+use crate::protocol::{Command, Step, TurnRequest};
 use crate::table::Table;
 use crate::tablet::Tablet;
 use crate::time::millis;
@@ -95,5 +96,15 @@ impl ClientPolicy<Tablet> for TablePolicy {
 
     fn settings(&self) -> Bytes {
         Settings::of(self.0.coordinator().config()).into_bytes().unwrap_or_default()
+    }
+
+    fn call(&self, request: Bytes) -> BoxFuture<'_, Result<Bytes, RouteError>> {
+        Box::pin(async move {
+            let request = TurnRequest::decode(request).map_err(|error| RouteError::Refused {
+                reason: format!("the host does not know this request ({error}); upgrade the host"),
+            })?;
+            let response = self.0.coordinator().serve_turn_request(request).await;
+            response.into_bytes().map_err(|error| RouteError::OutcomeUnknown { reason: error.to_string() })
+        })
     }
 }

@@ -1,14 +1,16 @@
 //! [`RemoteRoute`]: the [`Route`] of a table in another process.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use client::Permission;
-use consensus_api::GroupId;
+use consensus_api::{GroupId, Time};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use quorate_partitions::{Error, PartitionsAdmin, RemotePartitions, Span};
+use quorate_partitions::{Error, HostChannel, PartitionsAdmin, RemotePartitions, Span};
 
-use crate::protocol::{Answer, Command, Query, Reply, Step};
-use crate::route::{Freshness, Route, span_in};
+use crate::protocol::{Answer, Command, Query, Reply, Step, TurnRequest, TurnResponse};
+use crate::route::{Freshness, Route, TurnHost, span_in};
 use crate::tablet::Tablet;
 
 /// Sends a coordinator's commands and queries to the client ports of the hosts.
@@ -31,6 +33,10 @@ impl Route for RemoteRoute {
         Vec::new()
     }
 
+    fn turn_host(&self, key: &[u8]) -> Option<Arc<dyn TurnHost>> {
+        Some(Arc::new(self.0.channel_for(key)?))
+    }
+
     /// Sends the command at most once. After an unknown outcome the coordinator asks the primary partition.
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<Reply, Error>> {
         async move {
@@ -50,6 +56,12 @@ impl Route for RemoteRoute {
             Freshness::Any => self.0.query_stale(query).boxed(),
             Freshness::Linearizable => self.0.query(query).boxed(),
         }
+    }
+}
+
+impl TurnHost for HostChannel {
+    fn request(&self, request: TurnRequest, deadline: Time) -> BoxFuture<'_, Result<TurnResponse, Error>> {
+        self.call(request, deadline).boxed()
     }
 }
 

@@ -11,7 +11,7 @@ use crate::tablet::tests as tablet;
 /// A bug, the property that it violates, and the first seed to try. Any change to the code may move the failing seed.
 type Bug = (&'static str, Property, u64);
 
-const ON_THE_MODEL: [Bug; 27] = [
+const ON_THE_MODEL: [Bug; 28] = [
     ("coordinator/no-clock-bound-wait", Property::Fresh, 1),
     ("coordinator/nobody-sweeps", Property::Recovers, 0),
     ("coordinator/own-commit-time-ignored", Property::Moments, 0),
@@ -26,6 +26,7 @@ const ON_THE_MODEL: [Bug; 27] = [
     ("tablet/values-unchecked", Property::Serializable, 6),
     ("transaction/scan-not-repeatable", Property::NoPhantoms, 3),
     ("turns/nobody-queues", Property::Progress, 0),
+    ("turns/silent-host-taken-for-abort", Property::Once, 2),
     ("split/decisions-lost", Property::Atomic, 23),
     ("split/locks-lost", Property::Atomic, 2),
     ("table/name-ignored", Property::Once, 5),

@@ -1,13 +1,16 @@
 //! Tests of hot keys. Durations are in simulated time, so they do not depend on the machine.
 
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join_all, select};
 
+use super::faulty_route::Mechanism;
 use super::progress::{HOT, abandon_ticket, increment};
 use super::scripted::{SECOND, world};
 use super::world::{Backend, HOSTS, World};
+use crate::protocol::{Claim, TurnAction, TurnRequest};
 use crate::{Error, Table};
 
 /// The result of a transaction, with its client and the time at which it ended.
@@ -63,9 +66,106 @@ pub(super) fn hot_key_with_120_clients_is_fair_and_not_slower_than_1_client() {
     let contended = results[479].2 / 480;
     println!("a transaction takes {alone:?} with 1 client, and {contended:?} with 120");
     assert!(contended <= alone);
-    // No client finishes all 4 transactions before every client has finished 1.
+    assert_fair(&results, 120);
+}
+
+/// Runs `rounds` transactions on each of `tables` remote tables and `tasks` tasks of each table. All tables use the queues of host 1.
+fn run_remote_clients(
+    world: &mut World,
+    tables: u64,
+    tasks: u64,
+    rounds: u64,
+    keys: fn(u64, u64) -> Vec<String>,
+) -> Vec<Ended> {
+    let start = world.sim.now();
+    let results = world.sim.call(1, async move |app, process| {
+        let remote = |table| app.faulty_route.remote_table(&app.table, start.as_nanos() as u64 + table);
+        let remotes: Vec<Table> = (0..tables).map(remote).collect();
+        let client = async |client: u64| {
+            let (table, mut results) = (&remotes[(client % tables) as usize], Vec::new());
+            for round in 0..rounds {
+                let keys = keys(client, round);
+                let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
+                let result = increment(table, &process, &keys, Duration::ZERO).await;
+                results.push((client, result, process.now().saturating_sub(start)));
+            }
+            results
+        };
+        join_all((0..tables * tasks).map(client)).await.concat()
+    });
+    let mut results = results.unwrap();
+    results.sort_by_key(|(_, _, ended)| *ended);
+    results
+}
+
+/// Asserts that no client has finished 4 transactions before every client has finished 1.
+fn assert_fair(results: &[Ended], clients: u64) {
     let nth_of = |client, n| results.iter().enumerate().filter(|(_, it)| it.0 == client).nth(n).unwrap().0;
-    assert!((0..120).map(|client| nth_of(client, 0)).max() < (0..120).map(|client| nth_of(client, 3)).min());
+    let all = |n| (0..clients).map(move |client| nth_of(client, n));
+    assert!(all(0).max() < all(3).min());
+}
+
+#[test]
+fn hot_key_with_120_remote_clients_is_fair_and_not_slower_than_1_client() {
+    for (tables, tasks) in [(120, 1), (1, 120)] {
+        let mut world = world(Backend::Raft);
+        let alone = run_remote_clients(&mut world, 1, 1, 20, transfer)[19].2 / 20;
+        let results = run_remote_clients(&mut world, tables, tasks, 4, transfer);
+        assert_eq!(assert_serial(&results), 480);
+        let contended = results[479].2 / 480;
+        println!("a transaction takes {alone:?} with 1 client, and {contended:?} with {tables} tables");
+        assert!(contended <= alone);
+        assert_fair(&results, 120);
+    }
+}
+
+#[test]
+fn remote_client_alone_after_contention_stops_queueing() {
+    let mut world = world(Backend::Raft);
+    let command_faults = world.sim.app(1).unwrap().faulty_route.command_faults.clone();
+    let queued = world.sim.call(1, async move |app, process| {
+        let table = app.faulty_route.remote_table(&app.table, 1);
+        let run = async || increment(&table, &process, &[HOT], Duration::ZERO).await.unwrap();
+        let has_queued = || command_faults.lock().unwrap().mechanisms.remove(&Mechanism::HostedCommit);
+        join_all((0..8).map(|_| run())).await;
+        run().await;
+        let during = has_queued();
+        run().await;
+        (during, has_queued())
+    });
+    assert_eq!(queued, Some((true, false)));
+}
+
+#[test]
+fn cancelled_remote_transactions_delay_nobody() {
+    let mut world = world(Backend::Raft);
+    let lock_timeout = world.scenario.config().lock_timeout;
+    let cancelled = world.sim.call(1, async move |app, process| {
+        let table = app.faulty_route.remote_table(&app.table, 1);
+        let slow = join_all((0..20).map(|_| increment(&table, &process, &[HOT], lock_timeout / 20)));
+        select(pin!(slow), pin!(process.sleep(lock_timeout / 2))).await;
+    });
+    assert!(cancelled.is_some());
+    let (_, result, took) = run_clients(&mut world, 1, 1, Duration::ZERO, only_hot).remove(0);
+    assert!(result.is_ok() && took < lock_timeout / 2, "{result:?} after {took:?}");
+}
+
+#[test]
+fn dead_remote_clients_delay_a_key_for_1_turn() {
+    let mut world = world(Backend::Raft);
+    let lock_timeout = world.scenario.config().lock_timeout;
+    for run in 0..20 {
+        let claim = Claim { is_writer: true, has_conflicted: true, duration: lock_timeout };
+        let action =
+            TurnAction::Take { key: HOT.into(), claim, age: Duration::ZERO, timeout: lock_timeout / 4 };
+        world.sim.spawn(1, async move |app, _| {
+            app.table.coordinator().serve_turn_request(TurnRequest { run, action }).await
+        });
+    }
+    world.sim.run_for(lock_timeout / 5);
+    let (_, result, took) = run_remote_clients(&mut world, 1, 1, 1, only_hot).remove(0);
+    assert_eq!(result, Ok(0));
+    assert!((lock_timeout / 2..lock_timeout * 3 / 2).contains(&took), "{took:?}");
 }
 
 #[test]
@@ -78,6 +178,8 @@ fn hot_keys_in_opposite_orders_do_not_deadlock() {
         keys
     };
     let results = run_clients(&mut world(Backend::Raft), 16, 3, Duration::ZERO, keys);
+    assert!(results.iter().all(|(_, result, _)| result.is_ok()), "{results:?}");
+    let results = run_remote_clients(&mut world(Backend::Raft), 16, 1, 3, keys);
     assert!(results.iter().all(|(_, result, _)| result.is_ok()), "{results:?}");
 }
 

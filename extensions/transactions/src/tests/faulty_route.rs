@@ -12,9 +12,10 @@ use quorate_partitions::{Error, Span};
 use testkit::Random;
 use testkit::hosts::Process;
 
-use crate::TableConfig;
+use super::turn_host::SimulatedTurnHost;
 use crate::protocol::{Answer, Command, Query, Reply, Resolution, Step};
-use crate::route::{Freshness, Route};
+use crate::route::{Freshness, Route, TurnHost};
+use crate::{Table, TableConfig};
 
 /// A fault that is injected into one command.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -68,16 +69,22 @@ pub(super) enum Mechanism {
     Hold,
     /// A collection for the memory limit of a host.
     Trim,
+    /// A commit that a host runs for a remote table.
+    HostedCommit,
+    /// Such a commit whose response is lost.
+    SilentTurnHost,
 }
 
 impl Mechanism {
-    pub(super) const ALL: [Self; 6] = [
+    pub(super) const ALL: [Self; 8] = [
         Self::RangeLock,
         Self::InheritedValue,
         Self::TicketInPrepare,
         Self::TicketExpiry,
         Self::Hold,
         Self::Trim,
+        Self::HostedCommit,
+        Self::SilentTurnHost,
     ];
 
     fn is_in(self, Command { step, limits, .. }: &Command) -> bool {
@@ -125,6 +132,8 @@ pub(super) struct FaultyRoute {
     pub(super) process: Process,
     pub(super) command_faults: Arc<Mutex<CommandFaults>>,
     pub(super) random: Arc<Mutex<Random>>,
+    /// If set, this is the route of a remote table, which waits for contended keys in the queues of this table.
+    pub(super) turn_host: Option<Table>,
 }
 
 impl FaultyRoute {
@@ -153,6 +162,13 @@ impl FaultyRoute {
         let phases = Phase::ALL.into_iter().filter(|phase| phase.is_in(command));
         command_faults.injected.extend(phases.map(|phase| (phase, fault)));
         Some(fault)
+    }
+
+    /// Returns a table on this route that waits for contended keys in the queues of `host`, as a remote table does.
+    pub(super) fn remote_table(&self, host: &Table, seed: u64) -> Table {
+        let route = Self { turn_host: Some(host.clone()), ..self.clone() };
+        let config = host.coordinator().config().clone().seed(Some(seed));
+        Table::start(Box::new(route), Arc::new(self.process.clock()), config).unwrap()
     }
 
     async fn crash(&self) {
@@ -193,11 +209,15 @@ impl Route for FaultyRoute {
     }
 
     fn hosted(&self) -> Option<(NodeId, Vec<Bytes>)> {
-        self.route.hosted()
+        self.route.hosted().filter(|_| self.turn_host.is_none())
     }
 
     fn led(&self) -> Vec<Bytes> {
-        self.route.led()
+        if self.turn_host.is_none() { self.route.led() } else { Vec::new() }
+    }
+
+    fn turn_host(&self, _: &[u8]) -> Option<Arc<dyn TurnHost>> {
+        Some(Arc::new(SimulatedTurnHost { host: self.turn_host.clone()?, route: self.clone() }))
     }
 
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<Reply, Error>> {

@@ -23,6 +23,7 @@ mod scans;
 mod scripted;
 mod segment_rotation;
 mod sweeping;
+mod turn_host;
 mod world;
 
 use std::collections::BTreeSet;
@@ -43,6 +44,7 @@ fn scenario(backend: Backend, seed: u64) -> Scenario {
         is_hashed,
         clocks_exceed_bound,
         retention_bytes_max,
+        remote_tables: if seed % 4 >= 2 { 3 } else { 0 },
         ..Scenario::new(backend, seed)
     }
 }

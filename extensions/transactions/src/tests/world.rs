@@ -54,6 +54,8 @@ pub(super) struct Scenario {
     pub(super) retention_bytes_max: Option<u64>,
     /// The factor by which history and outcomes are kept for longer than usual.
     pub(super) retention_factor: u32,
+    /// The number of hosts whose clients use a remote table, whose transactions wait in the queues of the host's table.
+    pub(super) remote_tables: u64,
 }
 
 /// Statistics of a run.
@@ -79,6 +81,7 @@ pub(super) struct App {
     pub(super) table: Table,
     /// The route without injected faults.
     pub(super) route: Arc<dyn Route>,
+    pub(super) faulty_route: FaultyRoute,
     pub(super) partitions: Option<Partitions<Tablet>>,
     count_quiescent: CountQuiescent,
 }
@@ -149,6 +152,7 @@ impl Scenario {
             clocks_exceed_bound: false,
             retention_bytes_max: None,
             retention_factor: 1,
+            remote_tables: 0,
         }
     }
 
@@ -198,13 +202,22 @@ impl World {
                     Backend::MultiPaxos => open::<MultiPaxos>(boot, &fault_state, scenario.is_hashed).await?,
                 };
                 let random = Arc::new(Mutex::new(process.random("mischief")));
-                let faulty_route =
-                    FaultyRoute { route: route.clone(), process: process.clone(), command_faults, random };
+                let faulty_route = FaultyRoute {
+                    route: route.clone(),
+                    process: process.clone(),
+                    command_faults,
+                    random,
+                    turn_host: None,
+                };
                 tokio::spawn(faulty_route.clone().deliver_late(scenario.time_unit() * 2));
                 let config = scenario.config().seed(Some(process.random("table").next()));
-                let table = Table::start(Box::new(faulty_route), Arc::new(process.clock()), config)?;
+                let mut table =
+                    Table::start(Box::new(faulty_route.clone()), Arc::new(process.clock()), config)?;
+                if process.id().0 > HOSTS - scenario.remote_tables {
+                    table = faulty_route.remote_table(&table, process.random("remote table").next());
+                }
                 spawn_clients(&table, &process, &shared_state, &fault_state, scenario);
-                Ok(App { table, route, partitions, count_quiescent })
+                Ok(App { table, route, faulty_route, partitions, count_quiescent })
             }
         });
         let mut world = Self {
