@@ -309,7 +309,8 @@ async fn main() -> Result<()> {
             .await?;
         report(&singles, &writes, &transactions);
     }
-    let (rounds, slice) = if is_short { (1, slice) } else { (2, 1000) };
+    // Each slice begins without a queue, and every client conflicts twice before it joins the queue. Short slices would measure only that.
+    let (rounds, slice) = if is_short { (1, slice) } else { (2, 4000) };
     hot_key(&tables, &keys[7], rounds, slice).await?;
 
     join_all(tablets.iter().map(Partitions::shutdown)).await;

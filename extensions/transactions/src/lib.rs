@@ -81,6 +81,11 @@ pub use time::HybridTime;
 pub use transaction::{TRANSACTION_KEYS_MAX, Transaction};
 pub use view::View;
 
+/// Tests the example of the README.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;
+
 /// Tests the examples of this crate's page in the manual.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/transactions.md")]

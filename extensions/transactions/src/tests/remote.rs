@@ -12,7 +12,10 @@ use quorate::Raft;
 use quorate_partitions::{KeyRange, Partitions, RemoteBuilder, RemoteConfig, RemotePartitions};
 
 use crate::name::Attempt;
-use crate::protocol::{Access, Command, Limits, Reply, Step, Write};
+use crate::protocol::{
+    Access, Claim, Command, Limits, Reply, Step, TurnAction, TurnRequest, TurnResponse, Write,
+};
+use crate::route::TurnHost;
 use crate::{Error, HybridTime, Table, TableConfig, Tablet};
 
 /// A timeout that does not expire even on a slow machine.
@@ -229,9 +232,33 @@ async fn remote_table_with_invalid_setup_fails_with_remedy() {
 async fn remote_transactions_on_hot_key_all_commit() {
     let members = start().await;
     let tables = join_all([(); 3].map(|()| connect(&members, Permission::Write))).await;
-    let mut results = join_all(tables.iter().cycle().take(60).map(increment)).await;
+    // The first table has more transactions than its connection has requests in progress.
+    let clients = std::iter::repeat_n(&tables[0], 140).chain(tables.iter().cycle().take(20));
+    let mut results = join_all(clients.map(increment)).await;
     results.sort_by_key(|result| result.clone().ok());
-    assert_eq!(results, (1..=60).map(Ok).collect::<Vec<_>>());
+    assert_eq!(results, (1..=160).map(Ok).collect::<Vec<_>>());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn request_for_turn_is_granted_only_to_writer() {
+    let members = start().await;
+    let claim = Claim { is_writer: true, has_conflicted: true, duration: Duration::MAX };
+    let action = TurnAction::Take { key: "a".into(), claim, age: Duration::MAX, timeout: Duration::MAX };
+    let request = TurnRequest { run: 1, action };
+    let channel = async |permission| {
+        let client = builder(&members, permission).connect().await.unwrap();
+        (client.channel_for(b"a").unwrap(), client.clock().now() + LONG)
+    };
+
+    let (reader, deadline) = channel(Permission::Read).await;
+    let error = reader.request(request.clone(), deadline).await.unwrap_err();
+    assert!(error.to_string().contains("may read, not write") && !error.may_have_happened(), "{error}");
+
+    let (writer, deadline) = channel(Permission::Write).await;
+    let error = writer.call::<TurnResponse>((1_u8, 99_u8), deadline).await.unwrap_err();
+    assert!(error.to_string().contains("upgrade the host") && !error.may_have_happened(), "{error}");
+    // The host grants no turn while the partition has no leader, or its members have not agreed on their version.
+    while !matches!(writer.request(request.clone(), deadline).await.unwrap(), TurnResponse::Granted(_)) {}
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
