@@ -7,7 +7,11 @@ use smallvec::SmallVec;
 
 use crate::error::Error;
 use crate::protocol::{Access, KEY_BYTES_MAX, Probe, TRANSACTION_BYTES_MAX};
-use crate::transaction::{SCANS_MAX, TRANSACTION_KEYS_MAX};
+
+/// Maximum number of keys that one transaction reads or writes, including the keys that its scans return.
+pub const TRANSACTION_KEYS_MAX: usize = 4096;
+/// Maximum number of scans in one transaction.
+pub(crate) const SCANS_MAX: usize = 64;
 
 /// The accesses of a run without their values.
 pub(crate) type Probes = SmallVec<[Probe; 2]>;

@@ -65,8 +65,10 @@ mod tablet;
 mod tests;
 pub mod time;
 mod transaction;
+mod turn_protocol;
 mod view;
 
+pub use access_set::TRANSACTION_KEYS_MAX;
 pub use bulk_load::BulkLoad;
 pub use config::TableConfig;
 pub use error::Error;
@@ -78,7 +80,7 @@ pub use scan::{Entry, Scan};
 pub use table::Table;
 pub use tablet::Tablet;
 pub use time::HybridTime;
-pub use transaction::{TRANSACTION_KEYS_MAX, Transaction};
+pub use transaction::Transaction;
 pub use view::View;
 
 /// Tests the example of the README.

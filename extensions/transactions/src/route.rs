@@ -9,9 +9,10 @@ use futures::future::BoxFuture;
 use quorate_partitions::{Error, KeyRange, Map, MapEntry, Partitions, PartitionsAdmin, Span};
 
 use crate::mutation::mutated;
-use crate::protocol::{Answer, Command, Query, Reply, TurnRequest, TurnResponse};
+use crate::protocol::{Answer, Command, Query, Reply};
 use crate::range::SlotKeys;
 use crate::tablet::Tablet;
+use crate::turn_protocol::{TurnRequest, TurnResponse};
 
 /// The consistency level of a query. Stronger levels compare greater.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -9,7 +9,7 @@ use consensus_api::{Payload, Time};
 use quorate_partitions::{Key, KeyRange};
 use smallvec::SmallVec;
 
-use crate::access_set::{AccessSet, check_key, check_limit};
+use crate::access_set::{AccessSet, SCANS_MAX, TRANSACTION_KEYS_MAX, check_key, check_limit};
 use crate::coordinator::{Coordinator, Inheritance};
 use crate::error::Error;
 use crate::mutation::mutated;
@@ -19,10 +19,6 @@ use crate::route::Freshness;
 use crate::scan::Entry;
 use crate::view::decode;
 
-/// Maximum number of keys that one transaction reads or writes, including the keys that its scans return.
-pub const TRANSACTION_KEYS_MAX: usize = 4096;
-/// Maximum number of scans in one transaction.
-pub(crate) const SCANS_MAX: usize = 64;
 /// Maximum number of partitions that the scans of one transaction cover. A partition counts once for each scan.
 const SCANNED_PARTS_MAX: usize = 4096;
 /// Maximum bytes of the values that one scan in a transaction reads.

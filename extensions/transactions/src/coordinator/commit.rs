@@ -19,9 +19,10 @@ use crate::coordinator::{ByGroup, Coordinator, Turns, entry};
 use crate::error::{Error, NO_MAP};
 use crate::mutation::mutated;
 use crate::name::{Attempt, TransactionName};
-use crate::protocol::{Access, AttemptFailure, Commit, Conditions, Keys, Proposal, Reply, Step, Verdict};
+use crate::protocol::{Access, Commit, Conditions, Keys, Reply, Step, Verdict};
 use crate::route::Freshness;
 use crate::time::HybridTime;
+use crate::turn_protocol::{AttemptFailure, Proposal};
 
 /// The accesses and conditions of an attempt that one partition validates. Without conditions, the steps of version 0 suffice.
 #[derive(Default)]

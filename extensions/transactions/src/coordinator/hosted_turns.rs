@@ -11,8 +11,9 @@ use tokio::sync::Mutex as AsyncMutex;
 use crate::access_set::check_key;
 use crate::coordinator::turns::QUEUED_KEYS_MAX;
 use crate::coordinator::{Coordinator, Turns, locked};
-use crate::protocol::{AttemptFailure, Claim, Grant, Proposal, Reply, TurnAction, TurnRequest, TurnResponse};
+use crate::protocol::Reply;
 use crate::time::{HybridTime, within};
+use crate::turn_protocol::{AttemptFailure, Claim, Grant, Proposal, TurnAction, TurnRequest, TurnResponse};
 
 /// Maximum number of remote transactions that wait for turns or hold turns on 1 host.
 const RUNS_MAX: usize = 1 << 16;

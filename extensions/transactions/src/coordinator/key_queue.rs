@@ -22,9 +22,10 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use crate::coordinator::{BACKOFF_MAX, BACKOFF_MIN, Coordinator, locked};
-use crate::protocol::{Answer, Claim, Place, Query, QueueAction, Reply, Step, TicketUse, Write};
+use crate::protocol::{Answer, Place, Query, QueueAction, Reply, Step, TicketUse, Write};
 use crate::route::Freshness;
 use crate::time::{sleep_until, within};
+use crate::turn_protocol::Claim;
 
 /// Maximum number of undecided commits on one key. If a commit fails, the transactions that follow it run again.
 const PIPELINE_MAX: usize = 16;

@@ -20,10 +20,9 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use crate::coordinator::key_queue::{PendingCommit, RENEWALS_PER_TIMEOUT, Turn};
 use crate::coordinator::{Coordinator, Turns, locked};
 use crate::mutation::mutated;
-use crate::protocol::{
-    AttemptFailure, Claim, Commit, Grant, Proposal, Reply, TurnAction, TurnRequest, TurnResponse, Verdict,
-};
+use crate::protocol::{Commit, Reply, Verdict};
 use crate::route::TurnHost;
+use crate::turn_protocol::{AttemptFailure, Claim, Grant, Proposal, TurnAction, TurnRequest, TurnResponse};
 
 /// Maximum number of a table's transactions that wait on hosts. A connection has 128 requests in progress by default, and the transactions
 /// that hold turns need some of them.
@@ -157,8 +156,13 @@ impl Coordinator {
             // The host has not run the attempt, for example because the request is too large. The tickets are valid in any command.
             Ok(TurnResponse::NoTurn) => self.run_attempt(proposal, turns, deadline).await,
             Err(error) if !error.may_have_happened() => self.run_attempt(proposal, turns, deadline).await,
-            _ if mutated("turns/silent-host-taken-for-abort") => Err(AttemptFailure::CONFLICT),
-            _ => self.abort_unless_committed(&proposal.attempt, deadline).await,
+            _ => {
+                if mutated("turns/silent-host-taken-for-abort") {
+                    turns.release_held();
+                    return Err(AttemptFailure::CONFLICT);
+                }
+                self.abort_unless_committed(&proposal.attempt, deadline).await
+            }
         };
         turns.release_held();
         decided

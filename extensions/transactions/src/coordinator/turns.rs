@@ -18,9 +18,10 @@ use crate::coordinator::remote_turns::RemoteRun;
 use crate::coordinator::{ByGroup, Coordinator};
 use crate::error::Error;
 use crate::mutation::mutated;
-use crate::protocol::{Access, Answer, Claim, Probe, Query, TicketUse, Version, Write};
+use crate::protocol::{Access, Answer, Probe, Query, TicketUse, Version, Write};
 use crate::route::Freshness;
 use crate::time::within;
+use crate::turn_protocol::Claim;
 
 /// Maximum number of keys for which one transaction queues. It remains optimistic for its other keys.
 pub(super) const QUEUED_KEYS_MAX: usize = 64;

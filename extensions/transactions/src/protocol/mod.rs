@@ -2,7 +2,6 @@
 //!
 //! A tablet is the state machine of a partition. A transaction's *primary* partition records its decision; the others are *secondaries*.
 
-mod turns;
 mod version_1;
 
 use std::slice;
@@ -13,7 +12,6 @@ use quorate_partitions::KeyRange;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-pub(crate) use self::turns::{AttemptFailure, Claim, Grant, Proposal, TurnAction, TurnRequest, TurnResponse};
 pub use self::version_1::TabletStatus;
 pub(crate) use self::version_1::{
     Conditions, HOLDS_MAX, LISTED_LOCKS_MAX, Lease, LoadAction, LockRecord, PAGE_BYTES_MAX, PAGE_ROWS_MAX,

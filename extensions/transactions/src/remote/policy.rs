@@ -10,10 +10,11 @@ use quorate_partitions::{ClientPolicy, Error as RouteError};
 use serde::{Deserialize, Serialize};
 
 use crate::config::TableConfig;
-use crate::protocol::{Command, Step, TurnRequest};
+use crate::protocol::{Command, Step};
 use crate::table::Table;
 use crate::tablet::Tablet;
 use crate::time::millis;
+use crate::turn_protocol::TurnRequest;
 
 /// The options that every coordinator of a table must share. Hosts send them to clients of any version: add variants at the end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

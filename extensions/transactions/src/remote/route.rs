@@ -9,9 +9,10 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use quorate_partitions::{Error, HostChannel, PartitionsAdmin, RemotePartitions, Span};
 
-use crate::protocol::{Answer, Command, Query, Reply, Step, TurnRequest, TurnResponse};
+use crate::protocol::{Answer, Command, Query, Reply, Step};
 use crate::route::{Freshness, Route, TurnHost, span_in};
 use crate::tablet::Tablet;
+use crate::turn_protocol::{TurnRequest, TurnResponse};
 
 /// Sends a coordinator's commands and queries to the client ports of the hosts.
 pub(super) struct RemoteRoute(pub(super) RemotePartitions<Tablet>);

@@ -10,7 +10,7 @@ use super::faulty_route::Mechanism;
 use super::progress::{HOT, abandon_ticket, increment};
 use super::scripted::{SECOND, world};
 use super::world::{Backend, HOSTS, World};
-use crate::protocol::{Claim, TurnAction, TurnRequest};
+use crate::turn_protocol::{Claim, TurnAction, TurnRequest};
 use crate::{Error, Table};
 
 /// The result of a transaction, with its client and the time at which it ended.

@@ -12,10 +12,9 @@ use quorate::Raft;
 use quorate_partitions::{KeyRange, Partitions, RemoteBuilder, RemoteConfig, RemotePartitions};
 
 use crate::name::Attempt;
-use crate::protocol::{
-    Access, Claim, Command, Limits, Reply, Step, TurnAction, TurnRequest, TurnResponse, Write,
-};
+use crate::protocol::{Access, Command, Limits, Reply, Step, Write};
 use crate::route::TurnHost;
+use crate::turn_protocol::{Claim, TurnAction, TurnRequest, TurnResponse};
 use crate::{Error, HybridTime, Table, TableConfig, Tablet};
 
 /// A timeout that does not expire even on a slow machine.

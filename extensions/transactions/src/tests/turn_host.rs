@@ -9,9 +9,9 @@ use quorate_partitions::Error;
 
 use super::faulty_route::{FaultyRoute, Mechanism};
 use crate::Table;
-use crate::protocol::{TurnAction, TurnRequest, TurnResponse};
 use crate::route::TurnHost;
 use crate::time::within;
+use crate::turn_protocol::{TurnAction, TurnRequest, TurnResponse};
 
 /// The time that a message takes between a client and its host.
 const LATENCY: Duration = Duration::from_micros(200);
