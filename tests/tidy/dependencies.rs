@@ -76,7 +76,7 @@ const ALLOWED: [(&str, &[&str], &[&str]); 19] = [
 ];
 
 /// Programs, tests and benchmarks. No crate builds on them, so they may depend on any workspace crate.
-const LEAVES: [&str; 15] = [
+const LEAVES: [&str; 16] = [
     "quorate-tests",
     "tidy",
     "nemesis",
@@ -90,6 +90,7 @@ const LEAVES: [&str; 15] = [
     "http-service",
     "own-port",
     "disk-state",
+    "disk-partitions",
     "bank",
     "replicated-sqlite",
 ];

@@ -1,6 +1,7 @@
 //! The steps that run the nemesis, which injects faults into clusters of real processes.
 
-use std::process::{Command, Output};
+use std::process::Command;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::thread::scope;
 
 use anyhow::{Result, anyhow, ensure};
@@ -16,57 +17,78 @@ pub(crate) const PORCUPINE: &str = "tests/nemesis/porcupine";
 const STALE_READS: &str = "--system kv --stale-reads";
 
 /// The runs of the `ci` tier. Most faults take seconds, so the runs share the kinds of faults among them.
-const SHORT_RUNS: [&str; 6] = [
+const SHORT_RUNS: [&str; 7] = [
     "--system bank --engine raft --rate 3 --faults kill,pause,one-way-cut,clock-jump",
     "--system bank --engine multi-paxos --rate 3 --faults kill-all,terminate,isolate,response-cut",
     "--system kv --engine paxos --rate 3 --faults kill,kill-all,pause,isolate,response-cut",
     "--system etcd --engine raft --rate 3 --faults kill-all,pause,isolate,partial-cut,clock-jump",
     "--system sqlite --engine multi-paxos --rate 3 --faults kill,kill-all,one-way-cut,response-cut",
     STALE_READS,
+    "--system disk-partitions --rate 3 --faults kill,kill-all --changes split,move-replica,back-up",
+];
+
+/// The number of concurrent runs in the `ci` tier. A run mostly waits for timeouts. The last run starts when the first run has ended.
+const SHORT_RUNS_AT_ONCE: usize = 6;
+
+/// The runs of the `full` tier that have further options.
+const SPECIAL_RUNS: [&str; 3] = [
+    "--system bank --engine raft --planner --seconds 180",
+    "--system bank --engine multi-paxos --planner --seconds 180",
+    // At this rate, a kill interrupts writes to the log.
+    "--system kv --engine raft --rate 200 --faults kill,kill-all --seconds 30",
 ];
 
 /// The number of concurrent runs in the `full` tier.
 const LONG_RUNS_AT_ONCE: usize = 3;
 
-/// Runs each system briefly, all at once. A run mostly waits for timeouts.
+/// Runs each system briefly.
 pub(crate) fn short(project: &Project) -> Result<()> {
-    run(project, &SHORT_RUNS.map(String::from), SHORT_RUNS.len())
+    run(project, &SHORT_RUNS.map(String::from), SHORT_RUNS_AT_ONCE)
 }
 
 /// Runs each system on each of its engines, with all kinds of faults.
 pub(crate) fn long(project: &Project) -> Result<()> {
     let groups = ["kv", "etcd", "sqlite"].into_iter().flat_map(|it| ENGINES.map(|engine| (it, engine)));
-    let banks = ["raft", "multi-paxos"].repeat(3).into_iter().map(|engine| ("bank", engine));
-    let arguments =
-        |(seed, (system, engine))| format!("--system {system} --engine {engine} --seed {seed} --seconds 180");
-    let runs: Vec<_> = (1..).zip(banks.chain(groups)).map(arguments).collect();
+    let partitioned = ["bank --recover", "bank", "disk-partitions --recover", "disk-partitions"];
+    let partitioned = partitioned.into_iter().flat_map(|it| [(it, "raft"), (it, "multi-paxos")]);
+    let arguments = |(system, engine)| format!("--system {system} --engine {engine} --seconds 180");
+    let runs = partitioned.chain(groups).map(arguments).chain(SPECIAL_RUNS.map(String::from));
+    let runs: Vec<_> = (1..).zip(runs).map(|(seed, run)| format!("{run} --seed {seed}")).collect();
     run(project, &runs, LONG_RUNS_AT_ONCE)
 }
 
 fn run(project: &Project, runs: &[String], at_once: usize) -> Result<()> {
     let TestBuild { sh, programs, .. } = TestBuild::new(project)?;
     cmd!(sh, "cargo build -q --locked --manifest-path {PORCUPINE}/Cargo.toml").run()?;
-    let mut failed = Vec::new();
-    for batch in runs.chunks(at_once) {
-        let command = |run: &String| Command::from(cmd!(sh, "{programs}/nemesis").args(run.split(' ')));
-        for (run, output) in batch.iter().zip(outputs(batch.iter().map(command))?) {
-            let errors = String::from_utf8_lossy(&output.stderr);
-            println!("$ nemesis {run}\n{}{errors}", String::from_utf8_lossy(&output.stdout));
-            ensure!(output.status.code() != Some(SKIPPED.into()), Skipped(errors.trim_end().to_owned()));
-            failed.extend((!output.status.success()).then_some(run));
-        }
-    }
+    let failed = execute_all(runs, at_once, |run| {
+        let mut nemesis = Command::new(programs.join("nemesis"));
+        let output = nemesis.args(run.split(' ')).env("QUORATE_PROGRAMS", &programs).output()?;
+        let [printed, errors] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+        println!("$ nemesis {run}\n{printed}{errors}");
+        ensure!(output.status.code() != Some(SKIPPED.into()), Skipped(errors.trim_end().to_owned()));
+        Ok(output.status.success())
+    })?;
     ensure!(failed.is_empty(), "these runs of the nemesis failed: {failed:?}");
     Ok(())
 }
 
-/// Runs the commands concurrently.
-fn outputs(commands: impl Iterator<Item = Command>) -> Result<Vec<Output>> {
+/// Executes the runs on `at_once` threads. Returns the runs for which `passes` is false.
+fn execute_all(
+    runs: &[String],
+    at_once: usize,
+    passes: impl Fn(&str) -> Result<bool> + Sync,
+) -> Result<Vec<&String>> {
+    let next = AtomicUsize::new(0);
+    let work = || {
+        let mut failed = Vec::new();
+        while let Some(run) = runs.get(next.fetch_add(1, Relaxed)) {
+            failed.extend((!passes(run)?).then_some(run));
+        }
+        Ok(failed)
+    };
     scope(|threads| {
-        let running: Vec<_> = commands.map(|mut command| threads.spawn(move || command.output())).collect();
-        running
-            .into_iter()
-            .map(|thread| Ok(thread.join().map_err(|_| anyhow!("a thread panicked"))??))
-            .collect()
+        let workers: Vec<_> = (0..at_once).map(|_| threads.spawn(work)).collect();
+        let results = workers.into_iter().map(|it| it.join().map_err(|_| anyhow!("a thread panicked"))?);
+        Ok(results.collect::<Result<Vec<_>>>()?.concat())
     })
 }

@@ -60,7 +60,7 @@ const STEPS: &[Step] = &[
     step(Ci, Foreground, "tests-paxos", |project| suites::on_engine(project, "paxos"), "the same suites on leaderless Paxos"),
     step(Ci, Foreground, "doctests", suites::doctests, "the code in the API documentation and in the manual"),
     step(Ci, Foreground, "simulation", simulation::sample, "a fixed range of seeds on each engine"),
-    step(Ci, Foreground, "nemesis", nemesis::short, "faults in real processes of the bank, kv, quorate-etcd and the SQLite example"),
+    step(Ci, Foreground, "nemesis", nemesis::short, "faults in real processes of the bank, partitions on disk, kv, quorate-etcd and SQLite"),
     step(Ci, Foreground, "released", outside::released, "programs, data and protocols of released versions"),
     step(Ci, Foreground, "outside", outside::from_git, "the manual's 2 tutorials, with quorate from a git URL"),
 

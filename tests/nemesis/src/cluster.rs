@@ -14,6 +14,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Error, Result, anyhow, bail, ensure};
+use quorate::storage::StoppedLog;
 use quorate_network::Network;
 
 use crate::options::programs;
@@ -78,7 +79,12 @@ pub(crate) const fn host(id: u64) -> usize {
 
 /// Returns the address of a port of a member.
 pub(crate) fn address(id: u64, port: u16) -> SocketAddr {
-    ([10, 77, 0, host(id) as u8 + 1], port).into()
+    host_address(host(id), port)
+}
+
+/// Returns the address of a port of a host of the network.
+pub(crate) fn host_address(host: usize, port: u16) -> SocketAddr {
+    ([10, 77, 0, host as u8 + 1], port).into()
 }
 
 /// Returns the members as `ID=ADDRESS,ID=ADDRESS`.
@@ -214,15 +220,28 @@ impl Cluster {
         Ok(())
     }
 
-    /// Sends SIGKILL to these members at once. Returns false if no member was running.
+    /// Sends SIGKILL to these members at once, and verifies their logs. Returns false if no member was running.
     pub(crate) fn kill(&self, ids: &[u64]) -> Result<bool> {
         self.reap()?;
+        // The lock keeps the operator from deleting a directory during its verification.
         let mut members = lock(&self.members);
         let victims = members.iter_mut().filter(|(id, _)| ids.contains(id));
-        let mut processes: Vec<_> = victims.filter_map(|(_, member)| member.process.take()).collect();
-        processes.iter_mut().try_for_each(Child::kill)?;
-        processes.iter_mut().try_for_each(|process| process.wait().map(drop))?;
+        let mut processes: Vec<_> = victims.filter_map(|(id, it)| Some((*id, it.process.take()?))).collect();
+        processes.iter_mut().try_for_each(|(_, process)| process.kill())?;
+        for (id, process) in &mut processes {
+            process.wait()?;
+            self.verify_log(*id)?;
+        }
         Ok(!processes.is_empty())
+    }
+
+    /// Fails if a member that is down has a log with damage.
+    fn verify_log(&self, id: u64) -> Result<()> {
+        if StoppedLog::locate(&self.directory.join(data(id))).is_some() {
+            let output = self.output_of(&format!("quorate log verify {}", data(id)), TIMEOUT)?;
+            ensure!(output.status.success(), "the log of member {id} is damaged: {output:?}");
+        }
+        Ok(())
     }
 
     /// Sends a signal such as `-STOP` to a member. Returns the process ID, or `None` if the member is down.

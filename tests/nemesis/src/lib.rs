@@ -4,6 +4,7 @@
 
 mod cluster;
 mod faults;
+mod http;
 mod options;
 mod run;
 mod sandbox;

@@ -11,6 +11,7 @@ use crate::systems::Change;
 
 /// Injects faults into a cluster of real processes, and checks the histories of its clients
 #[derive(Parser)]
+#[allow(clippy::struct_excessive_bools, reason = "command-line flags")]
 pub(crate) struct Options {
     /// The system under test
     #[arg(long)]
@@ -33,6 +34,12 @@ pub(crate) struct Options {
     /// The kinds of changes, separated by commas. By default, all kinds that the system supports
     #[arg(long, value_delimiter = ',')]
     pub(crate) changes: Vec<Change>,
+    /// For the bank: gives each host a zone, and lets the planner split the ranges and move the replicas
+    #[arg(long)]
+    pub(crate) planner: bool,
+    /// For partitions: finally destroys a majority of some replicas, and rebuilds their groups with the unsafe recovery
+    #[arg(long)]
+    pub(crate) recover: bool,
     /// Tests the checkers: the clients of kv read with READONLY, and the run passes only if the checkers reject its history
     #[arg(long)]
     pub(crate) stale_reads: bool,
@@ -47,6 +54,7 @@ pub(crate) struct Options {
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum SystemName {
     Bank,
+    DiskPartitions,
     Kv,
     Etcd,
     Sqlite,

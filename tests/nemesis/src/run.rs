@@ -14,7 +14,7 @@ use testkit::Random;
 use crate::cluster::{CLIENT_HOST, Cluster};
 use crate::faults::Fault;
 use crate::options::{Options, SystemName};
-use crate::systems::{self, Change, STALE_MEMBER, System};
+use crate::systems::{self, Change, Operator, STALE_MEMBER};
 use crate::workloads::{Client, Verdict, Workload, registers};
 
 /// The number of reads, and of writes, that each workload must complete after each fault.
@@ -27,7 +27,7 @@ const MISSES_MAX: usize = 10;
 struct Run<'a> {
     options: &'a Options,
     cluster: &'a Cluster,
-    system: &'a dyn System,
+    operator: &'a dyn Operator,
     workloads: &'a [&'a dyn Workload],
     random: Random,
     /// The earliest end of the faults.
@@ -37,18 +37,22 @@ struct Run<'a> {
 /// Executes a run in `directory`. Must be called in the sandbox.
 pub(crate) fn run(options: &Options, directory: &Path) -> Result<()> {
     ensure!(!options.stale_reads || options.system == SystemName::Kv, "--stale-reads needs --system kv");
+    ensure!(!options.planner || options.system == SystemName::Bank, "--planner needs --system bank");
+    let has_partitions = matches!(options.system, SystemName::Bank | SystemName::DiskPartitions);
+    ensure!(!options.recover || has_partitions, "--recover needs --system bank or disk-partitions");
     let cluster = Cluster::new(directory)?;
     cluster.program(registers::PORCUPINE)?;
     cluster.announce(format_args!("{} on {}, seed {}", options.system, options.engine, options.seed));
     // All further threads, and the programs that they run, inherit the host.
     cluster.network.run_on(CLIENT_HOST, || {
         let system = systems::start(options, &cluster)?;
-        system.wait_until_healthy()?;
+        let operator = system.operator();
+        operator.wait_until_healthy()?;
         let standard = systems::standard_workloads(&*system);
-        let workloads: Vec<_> = standard.iter().map(|it| &**it).chain(system.own_workload()).collect();
+        let workloads: Vec<_> = standard.iter().map(|it| &**it).chain(system.own_workloads()).collect();
         let end = Instant::now() + Duration::from_secs(options.seconds);
         let random = Random::new(options.seed);
-        let run = Run { options, cluster: &cluster, system: &*system, workloads: &workloads, random, end };
+        let run = Run { options, cluster: &cluster, operator, workloads: &workloads, random, end };
         run.execute();
         run.judge()
     })?
@@ -71,17 +75,25 @@ impl Run<'_> {
             });
             self.guard(|| {
                 self.cluster.announce("waiting for the recovery");
-                self.system.wait_until_healthy()?;
+                self.operator.wait_until_healthy()?;
                 self.wait_for_successes(&vec![[SUCCESSES_MIN; 2]; self.workloads.len()], || false)
             });
             is_stopped.store(true, Relaxed);
         });
-        self.workloads.iter().for_each(|workload| self.guard(|| workload.read_final_state(self.cluster)));
-        self.guard(|| self.cluster.check_members());
+        self.read_final_state();
+        if self.options.recover {
+            self.guard(|| self.operator.recover_from_lost_majority());
+            self.read_final_state();
+        }
         self.guard(|| {
-            let Some(time) = self.system.restore_backup()? else { return Ok(()) };
+            let Some(time) = self.operator.restore_backup()? else { return Ok(()) };
             self.workloads.iter().try_for_each(|workload| workload.read_backup(self.cluster, &time))
         });
+        self.guard(|| self.cluster.check_members());
+    }
+
+    fn read_final_state(&self) {
+        self.workloads.iter().for_each(|workload| self.guard(|| workload.read_final_state(self.cluster)));
         self.guard(|| self.cluster.check_members());
     }
 
@@ -131,7 +143,7 @@ impl Run<'_> {
             if self.options.faults.is_empty() { Fault::value_variants() } else { &self.options.faults };
         self.schedule("faults", kinds, |fault, random| {
             let any = *random.pick(&self.cluster.members()).context("the cluster has no members")?;
-            let victim = random.one_in(2).then(|| self.system.leader()).flatten().unwrap_or(any);
+            let victim = random.one_in(2).then(|| self.operator.leader()).flatten().unwrap_or(any);
             // A process sees a new clock after up to 1 s.
             let shortest = if fault == Fault::ClockJump { 1500 } else { 200 };
             let time = Duration::from_millis(random.between(shortest, 2500));
@@ -174,15 +186,15 @@ impl Run<'_> {
 
     fn make_changes(&self) -> Result<()> {
         let changes = match &self.options.changes[..] {
-            [] if !self.options.stale_reads => self.system.changes(),
+            [] if !self.options.stale_reads => self.operator.changes(),
             selected => selected,
         };
-        let unsupported = changes.iter().find(|change| !self.system.changes().contains(change));
-        ensure!(unsupported.is_none(), "--changes must be among {:?}", self.system.changes());
+        let unsupported = changes.iter().find(|change| !self.operator.changes().contains(change));
+        ensure!(unsupported.is_none(), "--changes must be among {:?}", self.operator.changes());
         let execute = |change, random: &mut Random| {
             sleep(Duration::from_millis(random.between(500, 2500)));
             self.cluster.announce(format_args!("change {change:?}"));
-            self.system.change(change, random)
+            self.operator.change(change, random)
         };
         self.schedule("changes", changes, execute)?;
         // The last backup is restored, so it should follow all other changes.

@@ -3,7 +3,7 @@
 use anyhow::{Result, bail, ensure};
 use testkit::Random;
 
-use super::{CHANGE_TIMEOUT, Change, LEADER_TIMEOUT, oldest_and_successor, random_member};
+use super::{CHANGE_TIMEOUT, Change, LEADER_TIMEOUT, Operator, oldest_and_successor, random_member};
 use crate::cluster::{Cluster, CommandLine, PEER_PORT, address};
 use crate::options::Engine;
 
@@ -11,7 +11,7 @@ use crate::options::Engine;
 pub(super) type Program = fn(Engine, u64, bool, &[u64]) -> String;
 
 pub(super) struct Group<'a> {
-    pub(super) cluster: &'a Cluster,
+    cluster: &'a Cluster,
     engine: Engine,
     program: Program,
 }
@@ -27,48 +27,6 @@ impl<'a> Group<'a> {
     fn command_line(&self, id: u64, joins: bool) -> CommandLine {
         let (program, engine) = (self.program, self.engine);
         Box::new(move |members| program(engine, id, joins, members))
-    }
-
-    pub(super) fn leader(&self) -> Option<u64> {
-        let statuses = self.cluster.quorate(&self.cluster.members(), "status", LEADER_TIMEOUT).ok()?;
-        statuses.as_array()?.iter().find_map(|it| it["status"]["leader"].as_str()?.parse().ok())
-    }
-
-    pub(super) const fn changes(&self) -> &'static [Change] {
-        match self.engine {
-            Engine::Paxos => &[Change::Snapshot],
-            _ => &[Change::Snapshot, Change::TransferLeadership, Change::ReplaceMember, Change::LoseDisk],
-        }
-    }
-
-    pub(super) fn change(&self, change: Change, random: &mut Random) -> Result<bool> {
-        let (cluster, member) = (self.cluster, random_member(self.cluster, random)?);
-        match change {
-            Change::Snapshot => self.run(vec![member], "snapshot")?,
-            Change::TransferLeadership => self.run(cluster.members(), "transfer")?,
-            Change::ReplaceMember => {
-                let (oldest, successor) = oldest_and_successor(cluster)?;
-                self.start_joining(successor)?;
-                self.add(successor)?;
-                self.remove(oldest)?;
-                cluster.retire(oldest)?;
-            }
-            Change::LoseDisk => cluster.degraded(|| {
-                cluster.announce(format_args!("member {member} loses its disk"));
-                cluster.retire(member)?;
-                // The other members must refuse an empty disk until the member has been removed.
-                if random.one_in(2) {
-                    self.start_joining(member)?;
-                    self.remove(member)?;
-                } else {
-                    self.remove(member)?;
-                    self.start_joining(member)?;
-                }
-                self.add(member)
-            })?,
-            _ => bail!("a single group does not support this change"),
-        }
-        Ok(true)
     }
 
     fn start_joining(&self, id: u64) -> Result<()> {
@@ -98,8 +56,52 @@ impl<'a> Group<'a> {
             self.cluster.quorate(&via, arguments, CHANGE_TIMEOUT).map(drop)
         })
     }
+}
 
-    pub(super) fn wait_until_healthy(&self) -> Result<()> {
+impl Operator for Group<'_> {
+    fn leader(&self) -> Option<u64> {
+        let statuses = self.cluster.quorate(&self.cluster.members(), "status", LEADER_TIMEOUT).ok()?;
+        statuses.as_array()?.iter().find_map(|it| it["status"]["leader"].as_str()?.parse().ok())
+    }
+
+    fn changes(&self) -> &'static [Change] {
+        match self.engine {
+            Engine::Paxos => &[Change::Snapshot],
+            _ => &[Change::Snapshot, Change::TransferLeadership, Change::ReplaceMember, Change::LoseDisk],
+        }
+    }
+
+    fn change(&self, change: Change, random: &mut Random) -> Result<bool> {
+        let (cluster, member) = (self.cluster, random_member(self.cluster, random)?);
+        match change {
+            Change::Snapshot => self.run(vec![member], "snapshot")?,
+            Change::TransferLeadership => self.run(cluster.members(), "transfer")?,
+            Change::ReplaceMember => {
+                let (oldest, successor) = oldest_and_successor(cluster)?;
+                self.start_joining(successor)?;
+                self.add(successor)?;
+                self.remove(oldest)?;
+                cluster.retire(oldest)?;
+            }
+            Change::LoseDisk => cluster.degraded(|| {
+                cluster.announce(format_args!("member {member} loses its disk"));
+                cluster.retire(member)?;
+                // The other members must refuse an empty disk until the member has been removed.
+                if random.one_in(2) {
+                    self.start_joining(member)?;
+                    self.remove(member)?;
+                } else {
+                    self.remove(member)?;
+                    self.start_joining(member)?;
+                }
+                self.add(member)
+            })?,
+            _ => bail!("a single group does not support this change"),
+        }
+        Ok(true)
+    }
+
+    fn wait_until_healthy(&self) -> Result<()> {
         let expected = self.cluster.members();
         self.run(expected.clone(), "wait --timeout 5")?;
         self.cluster.retry("all members to be voters", || {

@@ -2,10 +2,9 @@
 
 use anyhow::Result;
 use redis::{Cmd, Connection, Value, cmd};
-use testkit::Random;
 
 use super::group::Group;
-use super::{Change, STALE_MEMBER, System};
+use super::{Operator, STALE_MEMBER, System};
 use crate::cluster::{CLIENT_PORT, Cluster, PEER_PORT, SECRET_FILE, address, address_list, data};
 use crate::options::Engine;
 use crate::workloads::Workload;
@@ -49,24 +48,12 @@ impl System for Kv<'_> {
         Ok(Box::new(StaleReads { reader, writer: connect(STALE_MEMBER - 1)? }))
     }
 
-    fn own_workload(&self) -> Option<&dyn Workload> {
-        Some(&self.counters)
+    fn own_workloads(&self) -> Vec<&dyn Workload> {
+        vec![&self.counters]
     }
 
-    fn leader(&self) -> Option<u64> {
-        self.group.leader()
-    }
-
-    fn changes(&self) -> &'static [Change] {
-        self.group.changes()
-    }
-
-    fn change(&self, change: Change, random: &mut Random) -> Result<bool> {
-        self.group.change(change, random)
-    }
-
-    fn wait_until_healthy(&self) -> Result<()> {
-        self.group.wait_until_healthy()
+    fn operator(&self) -> &dyn Operator {
+        &self.group
     }
 }
 

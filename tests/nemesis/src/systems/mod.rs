@@ -1,15 +1,17 @@
-//! [`System`]: what the nemesis needs to know about a system under test. Each system is a module.
+//! [`System`] and [`Operator`]: what the nemesis needs to know about a system under test. Each system is a module.
 
 mod bank;
+mod disk_partitions;
 mod etcd;
 mod group;
 mod kv;
+mod partitions;
 mod sqlite;
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use clap::ValueEnum;
 use testkit::Random;
 
@@ -56,11 +58,16 @@ pub(crate) trait System: Sync {
         Consistency::StrictlySerializable
     }
 
-    /// Returns a workload that only this system supports.
-    fn own_workload(&self) -> Option<&dyn Workload> {
-        None
+    /// Returns the workloads that only this system supports.
+    fn own_workloads(&self) -> Vec<&dyn Workload> {
+        Vec::new()
     }
 
+    fn operator(&self) -> &dyn Operator;
+}
+
+/// The procedures by which an operator observes and changes a cluster.
+pub(crate) trait Operator: Sync {
     /// Returns the leader, if a member names it soon.
     fn leader(&self) -> Option<u64>;
 
@@ -73,6 +80,12 @@ pub(crate) trait System: Sync {
     /// Waits until every member serves and has its vote.
     fn wait_until_healthy(&self) -> Result<()>;
 
+    /// Destroys the majority of some groups, rebuilds these groups, and replaces the lost members. No client writes meanwhile, and the
+    /// survivors have all entries, so nothing may be lost.
+    fn recover_from_lost_majority(&self) -> Result<()> {
+        bail!("this system does not support --recover")
+    }
+
     /// Replaces the cluster with a new cluster that has the last backup. Returns the start and the end of that backup, or `None` if no
     /// backup was taken.
     fn restore_backup(&self) -> Result<Option<Range<Instant>>> {
@@ -83,7 +96,8 @@ pub(crate) trait System: Sync {
 /// Starts the initial members of the system that `options` names.
 pub(crate) fn start<'a>(options: &Options, cluster: &'a Cluster) -> Result<Box<dyn System + 'a>> {
     Ok(match options.system {
-        SystemName::Bank => Box::new(bank::Bank::start(cluster, options.engine)?),
+        SystemName::Bank => Box::new(bank::Bank::start(cluster, options)?),
+        SystemName::DiskPartitions => Box::new(disk_partitions::DiskPartitions::start(cluster, options)?),
         SystemName::Kv => Box::new(kv::Kv::start(cluster, options.engine, options.stale_reads)?),
         SystemName::Etcd => Box::new(etcd::Etcd::start(cluster, options.engine)?),
         SystemName::Sqlite => Box::new(sqlite::Sqlite::start(cluster, options.engine)?),

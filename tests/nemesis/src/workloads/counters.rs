@@ -1,14 +1,12 @@
 //! [`Counters`]: each process of `quorate-kv client` increments its own counter, and each increment must take effect exactly once.
 
 use std::io::{BufRead, BufReader, Write};
-use std::ops::Range;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::Instant;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 
-use super::{Client, Successes, Verdict, Workload};
+use super::{Client, Successes, Workload};
 use crate::cluster::{CLIENT_PORT, Cluster, SECRET_FILE, TIMEOUT, address_list};
 
 const CLIENTS: usize = 2;
@@ -96,15 +94,5 @@ impl Workload for Counters {
         let mut session = Session::open(cluster, &cluster.members())?;
         let mut counters = (0..).zip(&self.increments).filter(|(_, count)| count.load(Relaxed) > 0);
         counters.try_for_each(|(counter, count)| session.expect("GET", counter, count.load(Relaxed)))
-    }
-
-    fn read_backup(&self, _: &Cluster, _: &Range<Instant>) -> Result<()> {
-        bail!("the counters cannot check a backup")
-    }
-
-    /// Returns no verdict, because the clients check each reply at once.
-    fn check(&self, cluster: &Cluster) -> Result<Vec<Verdict>> {
-        cluster.log(format_args!("the counters are at {:?}", self.increments));
-        Ok(Vec::new())
     }
 }

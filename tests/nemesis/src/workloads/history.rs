@@ -92,7 +92,8 @@ impl<'a> History<'a> {
             let member = *client.random.pick(&client.cluster.members()).context("there are no members")?;
             let Ok(mut store) = self.system.connect(member) else { continue };
             loop {
-                let steps = generate(&mut client.random);
+                let transactions = store.divide(generate(&mut client.random));
+                let steps = client.random.pick(&transactions).context("a transaction has no steps")?.clone();
                 if let Err(failure) = self.execute(&mut *store, &mut process, steps)? {
                     client.cluster.log(format_args!("{} at member {member}: {failure:?}", self.kind));
                     break;
@@ -112,14 +113,20 @@ impl<'a> History<'a> {
         keys.into_iter().map(|key| Step { key, action: Action::Read }).collect()
     }
 
-    /// Executes reads on a restored cluster, and records them as 1 transaction during `time`.
+    /// Executes reads on a restored cluster in as few transactions as possible, and records each transaction as a read during `time`.
     pub(super) fn read_backup(&self, cluster: &Cluster, time: &Range<Instant>, steps: &[Step]) -> Result<()> {
         let member = *cluster.members().first().context("there are no members")?;
-        let read = || self.system.connect(member)?.execute(steps).map_err(|failure| anyhow!(failure.cause));
-        let outcome = Ok(parse(steps, &cluster.retry("a read of the restored cluster", read)?)?);
+        let transactions = cluster.retry("a read of the restored cluster", || {
+            let mut store = self.system.connect(member)?;
+            let transactions = store.divide(steps.to_vec()).into_iter();
+            let read = |steps: Vec<_>| Ok((store.execute(&steps).map_err(|it| anyhow!(it.cause))?, steps));
+            transactions.map(read).collect::<Result<Vec<_>>>()
+        })?;
         let [invoked, completed] = [time.start, time.end].map(|instant| self.time_of(instant));
-        let (process, steps) = (self.processes.fetch_add(1, Relaxed), steps.to_vec());
-        lock(&self.operations).push(Operation { process, invoked, completed, steps, outcome });
+        for (texts, steps) in transactions {
+            let (process, outcome) = (self.processes.fetch_add(1, Relaxed), Ok(parse(&steps, &texts)?));
+            lock(&self.operations).push(Operation { process, invoked, completed, steps, outcome });
+        }
         Ok(())
     }
 

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use testkit::Random;
 
 use crate::cluster::Cluster;
@@ -32,10 +32,17 @@ pub(crate) trait Workload: Sync {
     fn read_final_state(&self, cluster: &Cluster) -> Result<()>;
 
     /// Reads everything from a restored cluster. The checkers treat the result as a read during `time`, in which the backup was taken.
-    fn read_backup(&self, cluster: &Cluster, time: &Range<Instant>) -> Result<()>;
+    fn read_backup(&self, _cluster: &Cluster, _time: &Range<Instant>) -> Result<()> {
+        bail!("the workload {} cannot check a backup", self.name())
+    }
 
     /// Writes the history to the directory of the run, and returns the verdict of each checker. An error means that there is no verdict.
-    fn check(&self, cluster: &Cluster) -> Result<Vec<Verdict>>;
+    /// The default is for a workload that checks each response at once.
+    fn check(&self, cluster: &Cluster) -> Result<Vec<Verdict>> {
+        let [reads, writes] = self.successes().get();
+        cluster.announce(format_args!("{}: {reads} reads, {writes} writes", self.name()));
+        Ok(Vec::new())
+    }
 }
 
 /// The result of a checker.
@@ -86,12 +93,22 @@ impl<'a> Client<'a> {
     /// Waits until the next operation is due. Returns false if the client must stop.
     pub(crate) fn pace(&mut self) -> bool {
         sleep(Duration::from_micros(self.random.below(2_000_000 / u64::from(self.rate))));
-        !self.is_stopped.load(Relaxed) && !self.cluster.has_failed()
+        !self.is_stopped()
+    }
+
+    /// Returns true if the client must stop.
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.is_stopped.load(Relaxed) || self.cluster.has_failed()
     }
 }
 
 /// The number of distinct prefixes of keys.
-pub(crate) const PREFIXES: u64 = 100;
+const PREFIXES: u64 = 100;
+
+/// Returns a prefix of the keys of [`key_name`].
+pub(crate) fn random_prefix(random: &mut Random) -> String {
+    format!("{:02}", random.below(PREFIXES))
+}
 
 /// Returns the name of a key. Consecutive numbers get distant prefixes, so every range of keys has keys of every workload.
 pub(crate) fn key_name(kind: &str, number: u64) -> String {

@@ -70,4 +70,9 @@ impl Failure {
 pub(crate) trait Store {
     /// Executes steps on distinct keys as 1 transaction. Returns a text for each step. Only the texts of reads have a meaning.
     fn execute(&mut self, steps: &[Step]) -> Result<Vec<String>, Failure>;
+
+    /// Divides steps into as few transactions as the system allows.
+    fn divide(&self, steps: Vec<Step>) -> Vec<Vec<Step>> {
+        vec![steps]
+    }
 }

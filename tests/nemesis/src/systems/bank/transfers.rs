@@ -7,18 +7,18 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use quorate_partitions::KeyRange;
-use quorate_transactions::{Error, Table, Transaction, TransactionName};
+use quorate_transactions::{Error, Table, Tablet, Transaction, TransactionName};
 
-use super::Connector;
 use super::ledger::{ACCOUNTS, Audit, Ledger, OPENING_BALANCE, TELLERS, Transfer};
 use crate::cluster::{Cluster, lock};
+use crate::systems::partitions::Hosts;
 use crate::workloads::{Client, Successes, Verdict, Workload};
 
 /// Some transfers exceed the balance.
 const AMOUNT_MAX: u64 = 60;
 
 pub(super) struct Transfers<'a> {
-    pub(super) connector: Connector<'a>,
+    pub(super) hosts: Hosts<'a, Tablet>,
     ledger: Mutex<Ledger>,
     successes: Successes,
 }
@@ -79,16 +79,16 @@ async fn scan(table: &Table) -> Result<Vec<u64>> {
 }
 
 impl<'a> Transfers<'a> {
-    pub(super) fn new(connector: Connector<'a>) -> Self {
-        Self { connector, ledger: Mutex::default(), successes: Successes::default() }
+    pub(super) fn new(hosts: Hosts<'a, Tablet>) -> Self {
+        Self { hosts, ledger: Mutex::default(), successes: Successes::default() }
     }
 
     fn table(&self) -> Result<Table> {
-        self.connector.cluster.retry("a connection to the table", || self.connector.table())
+        self.hosts.cluster.retry("a connection to the table", || self.hosts.table())
     }
 
     fn run_teller(&self, mut client: Client<'_>) -> Result<()> {
-        let (table, teller, runtime) = (self.table()?, client.number, &self.connector.runtime);
+        let (table, teller, runtime) = (self.table()?, client.number, &self.hosts.runtime);
         while client.pace() {
             let random = &mut client.random;
             let (from, to) = (random.below(ACCOUNTS), random.below(ACCOUNTS));
@@ -117,7 +117,7 @@ impl<'a> Transfers<'a> {
         teller: u64,
         transfer: &Transfer,
     ) -> Result<(TransactionName, (u64, bool))> {
-        let Connector { cluster, runtime } = &self.connector;
+        let Hosts { cluster, runtime, .. } = &self.hosts;
         let (mut name, mut may_have_happened) = (table.name(account(transfer.from)), false);
         cluster.retry("the result of a transfer", || {
             let error = match runtime.block_on(execute(table, &name, teller, transfer)) {
@@ -135,7 +135,7 @@ impl<'a> Transfers<'a> {
 
     /// Reads all counters and balances, and records them. `time` replaces the time of the read.
     fn audit(&self, table: &Table, by_scan: bool, time: Option<&Range<Instant>>) -> Result<()> {
-        let (start, runtime) = (Instant::now(), &self.connector.runtime);
+        let (start, runtime) = (Instant::now(), &self.hosts.runtime);
         let mut counters =
             if by_scan { runtime.block_on(scan(table)) } else { runtime.block_on(read(table)) }?;
         let source = match (time, by_scan) {
@@ -151,14 +151,14 @@ impl<'a> Transfers<'a> {
 
     /// Audits a cluster without load by a read, by a scan, and with the program `bank`.
     fn audit_in_all_ways(&self, time: Option<&Range<Instant>>) -> Result<()> {
-        let (cluster, table) = (self.connector.cluster, self.table()?);
+        let (cluster, table) = (self.hosts.cluster, self.table()?);
         for by_scan in [false, true] {
             cluster.retry("an audit", || self.audit(&table, by_scan, time))?;
         }
         let balances = lock(&self.ledger).audits.last().context("there is no audit")?.balances.clone();
         let mut expected: Vec<_> = (0..).zip(balances).map(|(number, it)| format!("{number} {it}")).collect();
         expected.push(format!("{ACCOUNTS} accounts, total {}", ACCOUNTS * OPENING_BALANCE));
-        let printed = cluster.retry("`bank audit`", || self.connector.bank("audit --list"))?;
+        let printed = cluster.retry("`bank audit`", || self.hosts.bank("audit --list"))?;
         ensure!(printed.lines().eq(&expected), "`bank audit` printed {printed:?}, not {expected:?}");
         Ok(())
     }
@@ -196,9 +196,7 @@ impl Workload for Transfers<'_> {
 
     fn read_backup(&self, cluster: &Cluster, time: &Range<Instant>) -> Result<()> {
         self.audit_in_all_ways(Some(time))?;
-        cluster
-            .retry("a transfer in the restored cluster", || self.connector.bank("transfer 0 1 1"))
-            .map(drop)
+        cluster.retry("a transfer in the restored cluster", || self.hosts.bank("transfer 0 1 1")).map(drop)
     }
 
     fn check(&self, cluster: &Cluster) -> Result<Vec<Verdict>> {

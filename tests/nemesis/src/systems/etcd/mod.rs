@@ -1,6 +1,9 @@
 //! [`Etcd`]: `quorate-etcd`, through its JSON gateway.
 
-use std::io::{Read, Write};
+mod leases;
+mod watches;
+
+use std::io::BufReader;
 use std::net::TcpStream;
 use std::time::Duration;
 
@@ -9,9 +12,13 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
 use testkit::Random;
 
-use super::{Change, LEADER_TIMEOUT, System, oldest_and_successor, random_member};
+use self::leases::Leases;
+use self::watches::Watches;
+use super::{Change, LEADER_TIMEOUT, Operator, System, oldest_and_successor, random_member};
 use crate::cluster::{Cluster, CommandLine, PEER_PORT, address, data};
+use crate::http;
 use crate::options::Engine;
+use crate::workloads::Workload;
 use crate::workloads::store::{Action, Failure, REQUEST_TIMEOUT, Step, Store, is_read_only};
 
 const ETCD_PORT: u16 = 2379;
@@ -21,6 +28,8 @@ const ADMIN_TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) struct Etcd<'a> {
     cluster: &'a Cluster,
     engine: Engine,
+    watches: Watches,
+    leases: Leases,
 }
 
 /// The gateway of a member.
@@ -42,19 +51,19 @@ fn command_line(engine: Engine, id: u64, state: &'static str) -> CommandLine {
     })
 }
 
+/// Returns an integer of a response. The gateway writes 64-bit integers as text, and omits the value 0.
+fn number(value: &Value) -> Option<u64> {
+    value.as_str()?.parse().ok()
+}
+
 impl Gateway {
-    /// Sends a request on a new connection.
+    /// Sends a request on a new connection, and returns the stream of its responses.
+    fn send(&self, path: &str, request: &Value, timeout: Duration) -> Result<BufReader<TcpStream>> {
+        http::send(address(self.0, ETCD_PORT), &format!("POST /v3/{path}"), &request.to_string(), timeout)
+    }
+
     fn call(&self, path: &str, request: &Value, timeout: Duration) -> Result<Value> {
-        let (address, body) = (address(self.0, ETCD_PORT), request.to_string());
-        let mut stream = TcpStream::connect_timeout(&address, timeout.min(REQUEST_TIMEOUT))?;
-        stream.set_read_timeout(Some(timeout))?;
-        let head = format!("POST /v3/{path} HTTP/1.0\r\nhost: {address}\r\ncontent-length: {}", body.len());
-        stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes())?;
-        let mut response = String::new();
-        stream.read_to_string(&mut response)?;
-        let (head, body) = response.split_once("\r\n\r\n").context("the response is incomplete")?;
-        ensure!(head.split(' ').nth(1) == Some("200"), "{path}: {}", body.trim_end());
-        Ok(serde_json::from_str(body)?)
+        Ok(serde_json::from_reader(self.send(path, request, timeout)?)?)
     }
 
     /// Returns the linearizable list of members.
@@ -118,7 +127,7 @@ impl Store for Gateway {
 impl<'a> Etcd<'a> {
     pub(super) fn start(cluster: &'a Cluster, engine: Engine) -> Result<Self> {
         cluster.install(1..=3, |id| command_line(engine, id, "new"))?;
-        Ok(Self { cluster, engine })
+        Ok(Self { cluster, engine, watches: Watches::default(), leases: Leases::default() })
     }
 
     /// Repeats `attempt` until it succeeds, each time at another member than `subject`.
@@ -167,6 +176,16 @@ impl System for Etcd<'_> {
         Ok(Box::new(Gateway(member)))
     }
 
+    fn own_workloads(&self) -> Vec<&dyn Workload> {
+        vec![&self.watches, &self.leases]
+    }
+
+    fn operator(&self) -> &dyn Operator {
+        self
+    }
+}
+
+impl Operator for Etcd<'_> {
     fn leader(&self) -> Option<u64> {
         self.cluster.members().into_iter().find(|id| {
             let status = Gateway(*id).call("maintenance/status", &json!({}), LEADER_TIMEOUT);

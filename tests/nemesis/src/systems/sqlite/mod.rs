@@ -1,22 +1,42 @@
 //! [`Sqlite`]: `examples/sqlite`, whose state is on disk, through the exactly-once client of the library.
 
+mod files;
+mod orders;
+mod webhook;
+
+use std::sync::Arc;
+use std::time::Duration;
+
 use anyhow::Result;
 use quorate::Client;
 use quorate::client::{Remote, Secret};
 use quorate::config::ClientConfig;
 use quorate::disk::OnDisk;
 use replicated_sqlite::{Command, Rows, Statement, Value, cluster_name};
-use testkit::Random;
 use tokio::runtime::Runtime;
 
+use self::orders::Orders;
+use self::webhook::Webhook;
 use super::group::Group;
-use super::{Change, System, runtime};
+use super::{Operator, System, runtime};
 use crate::cluster::{CLIENT_PORT, Cluster, PEER_PORT, SECRET_FILE, address, address_list, data};
 use crate::options::Engine;
+use crate::workloads::Workload;
 use crate::workloads::store::{Action, Failure, Step, Store, is_read_only};
+
+const FEED_PORT: u16 = 8000;
+/// The table of the registers and the lists.
+const TEXTS: &str = "CREATE TABLE IF NOT EXISTS texts (key TEXT PRIMARY KEY, text TEXT)";
 
 pub(super) struct Sqlite<'a> {
     group: Group<'a>,
+    connector: Arc<Connector<'a>>,
+    orders: Orders<'a>,
+}
+
+/// Connects clients to the current members.
+struct Connector<'a> {
+    cluster: &'a Cluster,
     runtime: Runtime,
 }
 
@@ -27,53 +47,50 @@ struct Session<'a> {
 
 fn command_line(engine: Engine, id: u64, joins: bool, members: &[u64]) -> String {
     let (data, listen, peers) = (data(id), address(id, CLIENT_PORT), address_list(members, PEER_PORT));
+    let (feed, webhook) = (address(id, FEED_PORT), Webhook::address());
     let join = if joins { "--join" } else { "" };
     format!(
         "replicated-sqlite --secret {SECRET_FILE} serve {id} --engine {engine} --data {data} --listen {listen} \
-         --peers {peers} {join}"
+         --peers {peers} --feed {feed} --webhook http://{webhook}/ {join}"
     )
 }
 
 impl<'a> Sqlite<'a> {
     pub(super) fn start(cluster: &'a Cluster, engine: Engine) -> Result<Self> {
-        let system = Self { group: Group::start(cluster, engine, command_line)?, runtime: runtime()? };
-        let schema = Statement::new("CREATE TABLE IF NOT EXISTS texts (key TEXT PRIMARY KEY, text TEXT)");
-        let (client, schema) = (system.session(1)?.client, Command::Transaction(vec![schema]));
-        cluster.retry("the table", || Ok(system.runtime.block_on(client.execute(&schema))??))?;
-        Ok(system)
+        let group = Group::start(cluster, engine, command_line)?;
+        let connector = Arc::new(Connector { cluster, runtime: runtime()? });
+        let schema =
+            Command::Transaction([TEXTS].into_iter().chain(orders::SCHEMA).map(Statement::new).collect());
+        let client = connector.session(1, None)?.client;
+        cluster.retry("the tables", || Ok(connector.runtime.block_on(client.execute(&schema))??))?;
+        Ok(Self { group, orders: Orders::start(connector.clone())?, connector })
     }
+}
 
-    /// Returns a client of all members, which tries the member `first` first.
-    fn session(&self, first: u64) -> Result<Session<'_>> {
-        let cluster = self.group.cluster;
-        let ids = [first].into_iter().chain(cluster.others(first));
+impl Connector<'_> {
+    /// Returns a client of all members, which tries the member `first` first. `timeout` replaces the default timeout of a request.
+    fn session(&self, first: u64, timeout: Option<Duration>) -> Result<Session<'_>> {
+        let ids = [first].into_iter().chain(self.cluster.others(first));
         let members: Vec<_> = ids.map(|id| (id, address(id, CLIENT_PORT).to_string())).collect();
-        let secret = Secret::from_file(cluster.directory.join(SECRET_FILE))?;
+        let secret = Secret::from_file(self.cluster.directory.join(SECRET_FILE))?;
         let _entered = self.runtime.enter();
         let members = Remote::members_with_secret(cluster_name(), members, secret);
-        Ok(Session { client: Client::with_config(members, ClientConfig::default()), runtime: &self.runtime })
+        let config = timeout.into_iter().fold(ClientConfig::default(), ClientConfig::request_timeout);
+        Ok(Session { client: Client::with_config(members, config), runtime: &self.runtime })
     }
 }
 
 impl System for Sqlite<'_> {
     fn connect(&self, member: u64) -> Result<Box<dyn Store + '_>> {
-        Ok(Box::new(self.session(member)?))
+        Ok(Box::new(self.connector.session(member, None)?))
     }
 
-    fn leader(&self) -> Option<u64> {
-        self.group.leader()
+    fn own_workloads(&self) -> Vec<&dyn Workload> {
+        vec![&self.orders]
     }
 
-    fn changes(&self) -> &'static [Change] {
-        self.group.changes()
-    }
-
-    fn change(&self, change: Change, random: &mut Random) -> Result<bool> {
-        self.group.change(change, random)
-    }
-
-    fn wait_until_healthy(&self) -> Result<()> {
-        self.group.wait_until_healthy()
+    fn operator(&self) -> &dyn Operator {
+        &self.group
     }
 }
 

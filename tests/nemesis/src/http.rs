@@ -1,0 +1,34 @@
+//! A minimal client for HTTP/1.0, whose responses end with their connections.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
+
+use anyhow::{Result, bail, ensure};
+
+use crate::workloads::store::REQUEST_TIMEOUT;
+
+/// Sends a request such as `GET /path` on a new connection, and returns the body of a response with the status 200. `timeout` applies to
+/// each read.
+pub(crate) fn send(
+    address: SocketAddr,
+    request: &str,
+    body: &str,
+    timeout: Duration,
+) -> Result<BufReader<TcpStream>> {
+    let mut stream = TcpStream::connect_timeout(&address, timeout.min(REQUEST_TIMEOUT))?;
+    stream.set_read_timeout(Some(timeout))?;
+    let head = format!("{request} HTTP/1.0\r\nhost: {address}\r\ncontent-length: {}", body.len());
+    stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes())?;
+    let (mut response, mut head) = (BufReader::new(stream), String::new());
+    while !head.ends_with("\r\n\r\n") {
+        ensure!(response.read_line(&mut head)? > 0, "the response is incomplete");
+    }
+    let status = head.split(' ').nth(1).unwrap_or_default();
+    if status != "200" {
+        let mut error = String::new();
+        response.read_to_string(&mut error)?;
+        bail!("{request}: {status} {}", error.trim_end());
+    }
+    Ok(response)
+}

@@ -1,0 +1,204 @@
+//! [`Orders`]: transactions with side effects. Each order must fire its timer once, reach the webhook, and appear in the change feed.
+
+use std::io::Read;
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+
+use anyhow::{Context, Result, bail, ensure};
+use replicated_sqlite::{Command, Statement, Value};
+
+use super::webhook::Webhook;
+use super::{Connector, FEED_PORT, Session, files};
+use crate::cluster::{Cluster, TIMEOUT, address, lock};
+use crate::http;
+use crate::systems::random_member;
+use crate::workloads::store::REQUEST_TIMEOUT;
+use crate::workloads::{Client, Successes, Workload};
+
+const WRITERS: usize = 2;
+/// The difference between the numbers of the first orders of 2 writers.
+const NUMBERS_PER_WRITER: i64 = 1_000_000_000;
+
+/// An order has the time of its entry, which must be the same on all members. Its timer is due after 1 to 2 s.
+pub(super) const SCHEMA: [&str; 3] = [
+    "CREATE TABLE IF NOT EXISTS orders (id INTEGER PRIMARY KEY, number CHECK (number > 0), at DEFAULT (datetime('subsec')))",
+    "CREATE TABLE IF NOT EXISTS reminders (number, at DEFAULT (datetime('subsec')))",
+    "CREATE TRIGGER IF NOT EXISTS ordered AFTER INSERT ON orders BEGIN
+        INSERT INTO quorate_outbox (body) VALUES (NEW.number);
+        INSERT INTO quorate_timers (due_ms, sql)
+        VALUES ((unixepoch() + 2) * 1000, 'INSERT INTO reminders (number) VALUES (' || NEW.number || ')');
+    END",
+];
+/// With `ROLLBACK`, an invalid number makes SQLite undo the whole batch, which includes the transactions of other clients.
+const INSERT: &str = "INSERT OR ROLLBACK INTO orders (number) VALUES (?)";
+
+pub(super) struct Orders<'a> {
+    connector: Arc<Connector<'a>>,
+    webhook: Webhook,
+    /// The number of acknowledged orders of each writer.
+    counts: [AtomicI64; WRITERS],
+    feed: Mutex<Feed>,
+    successes: Successes,
+}
+
+/// The state of the consumer of the change feed.
+struct Feed {
+    position: String,
+    /// The numbers of the orders before `position`.
+    numbers: Vec<i64>,
+}
+
+impl Feed {
+    /// Reads the next page from a member.
+    fn read_page(&mut self, member: u64) -> Result<()> {
+        let (request, mut page) = (format!("GET /changes/{}", self.position), String::new());
+        http::send(address(member, FEED_PORT), &request, "", REQUEST_TIMEOUT)?.read_to_string(&mut page)?;
+        let page: serde_json::Value = serde_json::from_str(&page)?;
+        page["next"].as_str().context("the page has no position")?.clone_into(&mut self.position);
+        let statements = page["changes"].as_array().into_iter().flatten().map(|it| &it["statements"][0]);
+        self.numbers.extend(statements.filter(|it| it[0] == INSERT).filter_map(|it| it[1].as_i64()));
+        Ok(())
+    }
+}
+
+impl Session<'_> {
+    /// Returns the values that a query selects.
+    fn select(&self, sql: &str) -> Result<Vec<Value>> {
+        let results = self.runtime.block_on(self.client.query(&vec![Statement::new(sql)]))??;
+        Ok(results.into_iter().flat_map(|result| result.rows.concat()).collect())
+    }
+
+    fn numbers(&self, sql: &str) -> Result<Vec<i64>> {
+        let number = |value| if let Value::Integer(it) = value { Ok(it) } else { bail!("{sql}: {value:?}") };
+        self.select(sql)?.into_iter().map(number).collect()
+    }
+
+    /// Inserts orders in 1 transaction. Returns false if the transaction was rejected.
+    fn order(&self, numbers: &[i64]) -> Result<bool> {
+        let statements = numbers.iter().map(|number| Statement::new(INSERT).bind(*number)).collect();
+        Ok(self.runtime.block_on(self.client.execute(&Command::Transaction(statements)))?.is_ok())
+    }
+}
+
+/// Fails unless `found` has exactly the `expected` numbers, in their order.
+fn expect_same(subject: &str, found: &[i64], expected: &[i64]) -> Result<()> {
+    let same = found.iter().zip(expected).take_while(|(found, expected)| found == expected).count();
+    let (found, expected) = (found.get(same), expected.get(same));
+    ensure!(found == expected, "{subject}: order {same} is {found:?}, not {expected:?}");
+    Ok(())
+}
+
+impl<'a> Orders<'a> {
+    /// Starts the receiver of the webhook. The tables must exist.
+    pub(super) fn start(connector: Arc<Connector<'a>>) -> Result<Self> {
+        let select = || connector.session(1, None)?.select("SELECT next FROM quorate_feed");
+        let Some(Value::Text(position)) = connector.cluster.retry("the start of the feed", select)?.pop()
+        else {
+            bail!("the feed has no position");
+        };
+        let (feed, webhook) = (Mutex::new(Feed { position, numbers: Vec::new() }), Webhook::start()?);
+        Ok(Self { connector, webhook, counts: Default::default(), feed, successes: Successes::default() })
+    }
+
+    /// Places orders with consecutive numbers. The client must get a response to each request, and each order must exist once.
+    fn run_writer(&self, mut client: Client<'_>) -> Result<()> {
+        let (count, base) =
+            (&self.counts[client.number as usize], client.number.cast_signed() * NUMBERS_PER_WRITER);
+        let select =
+            format!("SELECT count(*) FROM orders WHERE number / {NUMBERS_PER_WRITER} = {}", client.number);
+        while client.pace() {
+            let (members, first) =
+                (client.cluster.members(), random_member(client.cluster, &mut client.random)?);
+            let session = self.connector.session(first, Some(TIMEOUT))?;
+            while client.pace() && client.cluster.members() == members {
+                let next = count.load(Relaxed) + 1;
+                if client.random.one_in(5) {
+                    ensure!(!session.order(&[base + next, 0])?, "an invalid order was accepted");
+                }
+                ensure!(session.order(&[base + next])?, "order {} was rejected", base + next);
+                count.store(next, Relaxed);
+                self.successes.count(true);
+                let found = session.numbers(&select)?;
+                ensure!(found == [next], "writer {} finds {found:?} of its {next} orders", client.number);
+                self.successes.count(false);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Workload for Orders<'_> {
+    fn name(&self) -> &'static str {
+        "orders"
+    }
+
+    fn clients(&self) -> u64 {
+        WRITERS as u64 + 1
+    }
+
+    fn run_client(&self, mut client: Client<'_>) -> Result<()> {
+        if client.number < WRITERS as u64 {
+            return self.run_writer(client);
+        }
+        while client.pace() {
+            let member = random_member(client.cluster, &mut client.random)?;
+            if let Err(error) = lock(&self.feed).read_page(member) {
+                client.cluster.log(format_args!("the feed at member {member}: {error:#}"));
+            }
+        }
+        Ok(())
+    }
+
+    fn successes(&self) -> &Successes {
+        &self.successes
+    }
+
+    fn read_final_state(&self, cluster: &Cluster) -> Result<()> {
+        let mut members = cluster.members();
+        let session = self.connector.session(members[0], Some(TIMEOUT))?;
+        cluster.retry("all timers and events", || {
+            let pending = session.numbers(
+                "SELECT count(*) FROM quorate_timers UNION ALL SELECT count(*) FROM quorate_outbox",
+            )?;
+            ensure!(pending == [0, 0], "{pending:?} timers and events are pending");
+            Ok(())
+        })?;
+        let numbers_of = |(writer, count): (i64, &AtomicI64)| {
+            (1..=count.load(Relaxed)).map(move |number| writer * NUMBERS_PER_WRITER + number)
+        };
+        let acknowledged: Vec<_> = (0..).zip(&self.counts).flat_map(numbers_of).collect();
+        for table in ["orders", "reminders"] {
+            let found = session.numbers(&format!("SELECT number FROM {table} ORDER BY number"))?;
+            expect_same(&format!("the table {table}"), &found, &acknowledged)?;
+        }
+        let committed = session.numbers("SELECT number FROM orders ORDER BY id")?;
+        expect_same("the webhook", &self.webhook.events()?, &committed)?;
+        let mut feed = lock(&self.feed);
+        cluster.retry("the end of the feed", || {
+            members.rotate_left(1);
+            if feed.numbers.last() != committed.last() {
+                feed.read_page(members[0])?;
+            }
+            expect_same("the feed", &feed.numbers, &committed)
+        })?;
+        files::check(cluster)?;
+        cluster.announce(format_args!(
+            "{} orders have had their effects; the databases are equal",
+            committed.len()
+        ));
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lost_doubled_or_reordered_number_is_rejected() {
+        assert!(expect_same("test", &[1, 2], &[1, 2]).is_ok());
+        for found in [&[1][..], &[2], &[1, 1, 2], &[1, 2, 2], &[2, 1]] {
+            assert!(expect_same("test", found, &[1, 2]).is_err(), "{found:?}");
+        }
+    }
+}
