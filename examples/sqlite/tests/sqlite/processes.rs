@@ -1,9 +1,9 @@
-//! Runs members as processes, and kills them with SIGKILL while exactly-once clients write.
+//! Runs members as processes, and follows the procedures of the README. `tests/nemesis` runs them under faults.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::process::Command as Program;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -20,12 +20,12 @@ use tests::ports::free_ports;
 use tests::process::Process;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
 
 use crate::{create_database, transaction, value};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
-const WRITERS: i64 = 4;
+/// The number of transfers. The consumer of the feed stops after 40 changes of a page.
+const TRANSFERS: i64 = 50;
 
 const INITIAL: &str = "
     CREATE TABLE accounts (id INTEGER PRIMARY KEY, balance INTEGER CHECK (balance >= 0));
@@ -185,15 +185,6 @@ impl Cluster {
         admin.statuses().await.remove(0).1.ok()
     }
 
-    /// Returns the leader. On leaderless Paxos, returns the member that delivers the outbox.
-    async fn leader(&self) -> usize {
-        let leader = async || match self.engine {
-            "paxos" => Some(1),
-            _ => Some(self.status(cluster_name(), 1).await?.leader?.0 as usize),
-        };
-        eventually("a leader", leader).await
-    }
-
     /// Returns the status code and the body of a page of the feed.
     async fn page(&self, id: usize, from: &str) -> (u16, String) {
         let mut socket =
@@ -227,66 +218,16 @@ impl Cluster {
     }
 }
 
-/// Clients that transfer 1 unit at a time from account 0 to an account of their own.
-struct Writers {
-    tasks: JoinSet<()>,
-    acknowledged: Arc<AtomicI64>,
-    is_stopped: Arc<AtomicBool>,
+/// Returns a transaction that takes `amount` from account 0, and adds 1 to `account`.
+fn transfer(account: i64, amount: i64) -> Command {
+    Command::Transaction(vec![
+        Statement::new("INSERT INTO transfers (account) VALUES (?)").bind(account),
+        Statement::new("UPDATE OR ROLLBACK accounts SET balance = balance - ? WHERE id = 0").bind(amount),
+        Statement::new("UPDATE accounts SET balance = balance + 1 WHERE id = ?").bind(account),
+    ])
 }
 
-impl Writers {
-    fn start(cluster: &Cluster) -> Self {
-        let mut writers =
-            Self { tasks: JoinSet::new(), acknowledged: Arc::default(), is_stopped: Arc::default() };
-        for account in 1..=WRITERS {
-            let (client, acknowledged, is_stopped) =
-                (cluster.client(1..=3), writers.acknowledged.clone(), writers.is_stopped.clone());
-            let transfer = move |amount: i64| {
-                Command::Transaction(vec![
-                    Statement::new("INSERT INTO transfers (account) VALUES (?)").bind(account),
-                    Statement::new("UPDATE OR ROLLBACK accounts SET balance = balance - ? WHERE id = 0")
-                        .bind(amount),
-                    Statement::new(
-                        "UPDATE accounts SET balance = balance + 1 WHERE id = ? RETURNING balance",
-                    )
-                    .bind(account),
-                ])
-            };
-            writers.tasks.spawn(async move {
-                for balance in (1..).take_while(|_| !is_stopped.load(Relaxed)) {
-                    assert_eq!(value(client.execute(&transfer(1)).await.unwrap()), balance.into());
-                    acknowledged.fetch_add(1, Relaxed);
-                    if balance % 10 == 0 {
-                        client.execute(&transfer(2_000_000)).await.unwrap().unwrap_err();
-                        let sum =
-                            client.query(&vec![Statement::new("SELECT sum(balance) FROM accounts")]).await;
-                        assert_eq!(value(sum.unwrap()), 1_000_000.into());
-                        tokio::time::sleep(Duration::from_millis(account.cast_unsigned() * 50)).await;
-                    }
-                }
-            });
-        }
-        writers
-    }
-
-    async fn wait_for_progress(&mut self) {
-        let target = self.acknowledged.load(Relaxed) + 50;
-        eventually("transfers", async || {
-            assert!(self.tasks.try_join_next().is_none(), "a writer has failed");
-            (self.acknowledged.load(Relaxed) >= target).then_some(())
-        })
-        .await;
-    }
-
-    /// Returns the number of acknowledged transfers.
-    async fn stop(self) -> i64 {
-        self.is_stopped.store(true, Relaxed);
-        self.tasks.join_all().await;
-        self.acknowledged.load(Relaxed)
-    }
-}
-
-async fn members_survive_kills(engine: &'static str) {
+async fn members_serve_timer_webhook_and_feed(engine: &'static str) {
     let mut cluster = Cluster::start(engine).await;
     let client = cluster.client(1..=3);
     let select = async |sql: &str| client.query(&vec![Statement::new(sql)]).await.unwrap();
@@ -297,13 +238,11 @@ async fn members_survive_kills(engine: &'static str) {
     let output: Json = serde_json::from_str(&cluster.run(&["execute", timer]).await).unwrap();
     assert_eq!(output, json!({ "columns": ["id"], "rows": [[1]], "changed": 1 }));
 
-    let mut writers = Writers::start(&cluster);
-    for distance_from_leader in [0, 1] {
-        writers.wait_for_progress().await;
-        let killed = (cluster.leader().await - 1 + distance_from_leader) % 3 + 1;
-        cluster.members.remove(&killed);
-        writers.wait_for_progress().await;
-        cluster.start_member(killed);
+    for number in 0..TRANSFERS {
+        client.execute(&transfer(number % 4 + 1, 1)).await.unwrap().unwrap();
+        if number % 10 == 0 {
+            client.execute(&transfer(1, 2_000_000)).await.unwrap().unwrap_err();
+        }
     }
     // Leaderless Paxos has a fixed membership. Only a snapshot can give the new member the initial rows.
     if engine != "paxos" {
@@ -311,8 +250,6 @@ async fn members_survive_kills(engine: &'static str) {
         cluster.run(&["add", "4", &cluster.address(0, 4)]).await;
         assert_eq!(cluster.page(4, &feed_start).await.0, 410);
     }
-    writers.wait_for_progress().await;
-    let transfers = writers.stop().await;
 
     let members: Vec<_> =
         cluster.members.keys().map(|id| format!("{id} 1 {}", cluster.address(1, *id))).collect();
@@ -322,12 +259,12 @@ async fn members_survive_kills(engine: &'static str) {
     let pending = "SELECT (SELECT count(*) FROM quorate_timers) + (SELECT count(*) FROM quorate_outbox)";
     eventually("timer and outbox", async || (value(select(pending).await) == 0.into()).then_some(())).await;
     assert_eq!(value(select("SELECT count(*) FROM alarms").await), 1.into());
-    assert_eq!(value(select("SELECT count(*) FROM transfers").await), transfers.into());
+    assert_eq!(value(select("SELECT count(*) FROM transfers").await), TRANSFERS.into());
     assert_eq!(
         value(select("SELECT balance FROM accounts WHERE id = 0").await),
-        (1_000_000 - transfers).into()
+        (1_000_000 - TRANSFERS).into()
     );
-    assert_events_arrived_in_order(&cluster.calls, transfers);
+    assert_events_arrived_in_order(&cluster.calls);
 
     cluster.run(&["execute", "SELECT 'end'"]).await;
     let accounts = select("SELECT account FROM transfers ORDER BY id").await.unwrap().remove(0).rows.concat();
@@ -338,7 +275,7 @@ async fn members_survive_kills(engine: &'static str) {
 }
 
 /// An event may arrive again, with the same key.
-fn assert_events_arrived_in_order(calls: &Calls, transfers: i64) {
+fn assert_events_arrived_in_order(calls: &Calls) {
     let (mut by_key, mut bodies) = (BTreeMap::new(), Vec::new());
     for (key, body) in calls.lock().unwrap().iter() {
         match by_key.insert(key.clone(), body.clone()) {
@@ -346,7 +283,7 @@ fn assert_events_arrived_in_order(calls: &Calls, transfers: i64) {
             None => bodies.push(body.parse::<i64>().unwrap()),
         }
     }
-    assert_eq!(bodies, (5..=transfers).step_by(5).collect::<Vec<_>>());
+    assert_eq!(bodies, (5..=TRANSFERS).step_by(5).collect::<Vec<_>>());
 }
 
 async fn assert_replicas_are_equal(cluster: &Cluster) {
@@ -360,18 +297,18 @@ async fn assert_replicas_are_equal(cluster: &Cluster) {
 }
 
 #[tokio::test]
-async fn raft_cluster_under_kills_applies_each_transaction_once() {
-    members_survive_kills("raft").await;
+async fn raft_cluster_from_initial_database_serves_webhook_and_feed() {
+    members_serve_timer_webhook_and_feed("raft").await;
 }
 
 #[tokio::test]
-async fn multi_paxos_cluster_under_kills_applies_each_transaction_once() {
-    members_survive_kills("multi-paxos").await;
+async fn multi_paxos_cluster_from_initial_database_serves_webhook_and_feed() {
+    members_serve_timer_webhook_and_feed("multi-paxos").await;
 }
 
 #[tokio::test]
-async fn paxos_cluster_under_kills_applies_each_transaction_once() {
-    members_survive_kills("paxos").await;
+async fn paxos_cluster_from_initial_database_serves_webhook_and_feed() {
+    members_serve_timer_webhook_and_feed("paxos").await;
 }
 
 async fn database_is_recovered_and_restored(engine: &'static str) {

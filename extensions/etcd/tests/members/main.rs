@@ -28,41 +28,18 @@ fn everything() -> WatchRequest {
     WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
 }
 
-async fn kill_and_restart_members(engine: &str) {
-    let mut cluster = Cluster::start(engine).await;
+/// `tests/nemesis` checks watches while members fail.
+#[tokio::test]
+async fn watch_at_terminated_member_ends_with_server_stopped() {
+    let cluster = Cluster::start("raft").await;
     let mut watch = cluster.watch(1, everything()).await;
     assert!(watch.message().await.unwrap().unwrap().created);
-    let mut revision = 1;
-    for round in 0..6 {
-        let victim = 2 + round % 2;
-        cluster.kill(victim);
-        for _ in 0..20 {
-            revision = cluster.put(1, format!("key-{round}")).await;
-        }
-        cluster.start_member(victim, "existing").await; // as Helm charts do from the second start on
-        assert_eq!(cluster.value(victim, format!("key-{round}")).await.unwrap().mod_revision, revision);
-    }
-    let mut seen = 1;
-    while seen < revision {
-        for event in watch.message().await.unwrap().unwrap().events {
-            let now = event.kv.unwrap().mod_revision;
-            assert!(now == seen + 1, "{now} follows {seen}");
-            seen = now;
-        }
-    }
+    let revision = cluster.put(2, "key".to_owned()).await;
+    let event = watch.message().await.unwrap().unwrap().events.remove(0);
+    assert_eq!(event.kv.unwrap().mod_revision, revision);
     cluster.terminate(1);
     let end = watch.message().await.unwrap_err();
     assert_eq!((end.code(), end.message()), (Code::Unavailable, "etcdserver: server stopped"));
-}
-
-#[tokio::test]
-async fn raft_member_crashes_lose_no_write_or_event() {
-    kill_and_restart_members("raft").await;
-}
-
-#[tokio::test]
-async fn multi_paxos_member_crashes_lose_no_write_or_event() {
-    kill_and_restart_members("multi-paxos").await;
 }
 
 #[tokio::test]

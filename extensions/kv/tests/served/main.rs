@@ -12,7 +12,6 @@ mod crashes;
 mod credentials;
 mod differential;
 mod discovery;
-mod disk_after_kill;
 mod disk_health;
 #[cfg(feature = "tls")]
 mod encryption;
@@ -23,7 +22,6 @@ mod logs;
 mod lost_quorum;
 mod monitoring;
 mod named_engines;
-mod partitions;
 mod passwords;
 mod processes;
 mod read_levels;
