@@ -18,6 +18,7 @@ OTHERS = {
     "crc32c": ("0.6", []),
     "hmac": ("0.13", []),
     "metrics-util": ("0.20", ["debugging"]),
+    "redb": ("5", []),
     "serde": ("1", ["derive"]),
     "serde_json": ("1", []),
     "sha2": ("0.11", []),
