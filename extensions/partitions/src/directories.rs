@@ -23,6 +23,7 @@ use crate::disk_partition::{DiskPartition, Page};
 use crate::handle::Partitions;
 use crate::image::Spool;
 use crate::key::KeyRange;
+use crate::shard::database;
 use crate::shard::factory::{Disk, EncodedPage, Factory};
 use crate::shard::request::encode_with_header;
 
@@ -91,11 +92,20 @@ impl<D: DiskPartition> Directories<D> {
         self.root.join(format!("{GROUP}{}", group.0))
     }
 
-    /// Renames the directory of `group`, if it exists. The data is not deleted: with wrong log files, it may be the only copy.
+    fn open_state(&self, group: GroupId) -> Result<OnDisk<D>, Failure> {
+        let open = self.open.clone();
+        OnDisk::open(self.path_of(group), move |directory| open(directory)).map_err(failure)
+    }
+
+    /// Renames the directory of `group`, if it exists. Data is not deleted: with wrong log files, it may be the only copy.
     fn set_aside(&self, group: GroupId) -> io::Result<()> {
         let path = self.path_of(group);
         if !path.try_exists()? {
             return Ok(());
+        }
+        // A database is created before its log. So a start that fails or is interrupted leaves an empty database.
+        if self.open_state(group).is_ok_and(|state| database::is_unused(&state)) {
+            return remove_directory(&path);
         }
         let mut names = (1..=u32::MAX).map(|number| self.root.join(format!("orphan-{}-{number}", group.0)));
         let orphan = names.find(|name| !name.exists()).ok_or(io::ErrorKind::AlreadyExists)?;
@@ -118,8 +128,7 @@ impl<D: DiskPartition> Disk<OnDisk<D>> for Directories<D> {
             self.set_aside(group)?;
         }
         self.known_groups().insert(group);
-        let open = self.open.clone();
-        OnDisk::open(self.path_of(group), move |directory| open(directory)).map_err(failure)
+        self.open_state(group)
     }
 
     fn groups(&self) -> Vec<GroupId> {

@@ -73,6 +73,11 @@ pub(crate) fn open<S: Partition>(state: S, disk: Arc<dyn Disk<S>>) -> Result<Sha
     Ok(Handle(Arc::new(ShardDatabase { user, disk, usage, own: Mutex::new(own), published, changes })).view())
 }
 
+/// Returns true if the database of `state` has never received keys. The transaction of a shard's first step stores the head record.
+pub(crate) fn is_unused<S: Partition>(state: &S) -> bool {
+    state.database().is_some_and(|user| matches!(user.record(HEAD_KEY), Ok(None)))
+}
+
 impl<S: Partition> DiskView<S> {
     pub(super) fn is_current(&self) -> bool {
         let mut is_current = self.database.changes.load(Ordering::SeqCst) == self.changes;

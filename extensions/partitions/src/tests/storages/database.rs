@@ -86,6 +86,16 @@ fn open_stored_records_recognizes_retry() {
 }
 
 #[test]
+fn repeated_start_without_log_keeps_only_used_database_as_orphan() {
+    let root = tempfile::tempdir().unwrap();
+    opened(root.path()).flush(AT.index).unwrap();
+    let disk = Directories::new(root.path(), Arc::new(DiskTable::open)).unwrap();
+    (0..3).for_each(|_| drop(disk.open(FIRST, false).unwrap()));
+    let orphans = [1, 2].map(|number| root.path().join(format!("orphan-{}-{number}", FIRST.0)).exists());
+    assert_eq!(orphans, [true, false]);
+}
+
+#[test]
 fn directory_in_use_is_rejected() {
     let root = tempfile::tempdir().unwrap();
     let _first = opened(root.path());

@@ -304,7 +304,11 @@ fn split_on_disk_interrupted_by_kills_loses_nothing() {
 #[test]
 fn replica_on_disk_without_log_keeps_old_database_as_orphan() {
     let (mut cluster, _) = Cluster::<Disk>::filled(10, 3);
-    cluster.on(3, async |client| Ok(client.host().remove(FIRST).await?));
+    cluster.on(3, async |client| {
+        // Only a flush makes the data of this database durable.
+        client.partitions.context().replica(FIRST).unwrap().take_snapshot().await?;
+        Ok(client.host().remove(FIRST).await?)
+    });
     cluster.sim.kill(3);
     assert_no_violation("on disk", cluster.finish());
     assert!(cluster.directory_of(NodeId(3)).join("orphan-1000000-1").is_dir());
