@@ -25,6 +25,8 @@ pub struct LockInfo {
     pub age: Duration,
     /// True if the locks are older than 10 seconds.
     pub is_stuck: bool,
+    /// True if the locks' partition has no quorum, so that a single replica has listed the locks. The partition may have released them.
+    pub is_stale: bool,
     /// The [`Attempt::number`] of the holder.
     pub(crate) attempt: u64,
 }
@@ -58,7 +60,9 @@ pub struct LockList {
     pub locks: Vec<LockInfo>,
     /// True if the table has more locks.
     pub is_truncated: bool,
-    /// The partitions that did not respond. Their locks are missing.
+    /// The partitions without a quorum whose locks a single replica has listed. That replica may lack the newest locks.
+    pub stale: Vec<Span>,
+    /// The partitions of which no replica has responded. Their locks are missing.
     pub unreachable: Vec<Span>,
 }
 
@@ -106,11 +110,13 @@ pub struct PlannedLock {
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct LockPlan {
-    /// The locks that are stuck or may lose atomicity.
+    /// The locks that are stuck, are [stale](LockInfo#structfield.is_stale), or may lose atomicity.
     pub locks: Vec<PlannedLock>,
     /// True if the table has more locks than one plan examines. Plan again after the resolution.
     pub is_truncated: bool,
-    /// The partitions that did not respond. Their locks are missing.
+    /// The partitions without a quorum whose locks a single replica has listed. That replica may lack the newest locks.
+    pub stale: Vec<Span>,
+    /// The partitions of which no replica has responded. Their locks are missing.
     pub unreachable: Vec<Span>,
 }
 
@@ -118,10 +124,17 @@ impl fmt::Display for LockPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for PlannedLock { lock, decision, may_lose_atomicity } in &self.locks {
             let risk = if *may_lose_atomicity { "; MAY LOSE ATOMICITY" } else { "" };
-            writeln!(f, "{lock}: {decision}{risk}")?;
+            let delay = if lock.is_stale { " once its partition has a quorum" } else { "" };
+            writeln!(f, "{lock}: {decision}{delay}{risk}")?;
         }
-        for span in &self.unreachable {
-            writeln!(f, "partition {span} does not respond; its locks are not listed")?;
+        if let Some(partitions) = describe(&self.stale) {
+            writeln!(
+                f,
+                "no quorum in {partitions}; a surviving replica has listed its locks, and may lack the newest"
+            )?;
+        }
+        if let Some(partitions) = describe(&self.unreachable) {
+            writeln!(f, "no replica responds in {partitions}; the locks there are not listed")?;
         }
         if self.is_truncated {
             writeln!(f, "the table has more locks; plan again after the resolution")?;
@@ -129,4 +142,11 @@ impl fmt::Display for LockPlan {
         let at_risk = self.locks.iter().filter(|planned| planned.may_lose_atomicity).count();
         write!(f, "locks to resolve: {}; may lose atomicity: {at_risk}", self.locks.len())
     }
+}
+
+/// Names the first of `spans` and counts the others. Returns `None` if `spans` is empty.
+fn describe(spans: &[Span]) -> Option<String> {
+    let (first, others) = spans.split_first()?;
+    let others = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+    Some(format!("partition {first}{others}"))
 }

@@ -198,7 +198,7 @@ impl Table {
         Ok(self.coordinator.usage(self.coordinator.key_in(span), self.coordinator.deadline()).await?.status)
     }
 
-    /// Lists the oldest locks of the table. The list names the partitions that do not respond.
+    /// Lists the oldest locks of the table. A partition without a quorum lists its locks from a surviving replica.
     ///
     /// # Errors
     /// [`Error::Refused`] if a host runs an older version.
@@ -218,6 +218,7 @@ impl Table {
     }
 
     /// Releases the locks of `plan`, and returns their number. Each lock follows the decision of its primary, if any replica has one.
+    /// [Stale](crate::LockInfo#structfield.is_stale) locks are skipped, because their partitions accept no writes.
     ///
     /// **A lock that is planned as [`Unknown`](crate::LockDecision::Unknown) is otherwise rolled back without a decision.** Its transaction
     /// may then have taken effect in only some partitions. Resolve such locks only if the primary's quorum is permanently lost.

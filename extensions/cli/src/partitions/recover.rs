@@ -19,7 +19,7 @@ pub(super) async fn list_locks(cluster: &Cluster<'_>) -> Result<(), Failure> {
     let list = table_of(cluster).await?.locks().await.map_err(|error| error.to_string())?;
     if cluster.options.json {
         let locks: Value = list.locks.iter().map(lock_json).collect();
-        let json = json!({ "locks": locks, "is_truncated": list.is_truncated, "unreachable": spans_json(&list.unreachable) });
+        let json = json!({ "locks": locks, "is_truncated": list.is_truncated, "stale": spans_json(&list.stale), "unreachable": spans_json(&list.unreachable) });
         return Ok(print(&format!("{json}\n"))?);
     }
     let heading = ["KEY", "PRIMARY", "STUCK", "KEYS", "AGE"].map(str::to_owned).to_vec();
@@ -38,11 +38,15 @@ pub(super) async fn list_locks(cluster: &Cluster<'_>) -> Result<(), Failure> {
     if list.is_truncated {
         text += "Only the oldest locks are listed.\n";
     }
-    text.extend(
-        list.unreachable
-            .iter()
-            .map(|span| printable(&format!("The partition {span} does not respond.")) + "\n"),
-    );
+    let notes = [
+        (&list.stale, "Partitions without a quorum, whose surviving replicas may lack the newest locks"),
+        (&list.unreachable, "Partitions without a responding replica, whose locks are not listed"),
+    ];
+    for (spans, note) in notes {
+        if let Some(first) = spans.first() {
+            text += &(printable(&format!("{note}: {}, such as {first}", number(spans.len() as u64))) + "\n");
+        }
+    }
     Ok(print(&text)?)
 }
 
@@ -54,10 +58,11 @@ pub(super) async fn resolve_locks(cluster: &Cluster<'_>) -> Result<(), Failure> 
     } else {
         printable_lines(&plan.to_string())
     })?;
-    if plan.locks.is_empty() {
+    let mut resolvable = plan.locks.iter().filter(|planned| !planned.lock.is_stale).peekable();
+    if resolvable.peek().is_none() {
         return Ok(());
     }
-    let warning = if plan.locks.iter().any(|lock| lock.may_lose_atomicity) {
+    let warning = if resolvable.any(|lock| lock.may_lose_atomicity) {
         "A transaction may end up with only some of its writes. That cannot be undone."
     } else {
         "These locks will be resolved."
@@ -72,7 +77,7 @@ pub(super) async fn resolve_locks(cluster: &Cluster<'_>) -> Result<(), Failure> 
 pub(super) async fn rebuild(cluster: &Cluster<'_>, lost: &[NodeId]) -> Result<(), Failure> {
     let plan = with_spinner("the hosts are asked", cluster.admin.plan_recovery(lost.iter().copied())).await?;
     let rebuilt: Vec<GroupId> = plan.partitions.iter().map(|partition| partition.group).collect();
-    // The table resolves these locks by itself as soon as their primary partitions serve again.
+    // The table resolves these locks automatically as soon as their primary partitions serve again.
     let locks = if rebuilt.is_empty() { Ok(None) } else { affected_locks(cluster, &rebuilt).await };
     print(&if cluster.options.json {
         let mut json = recovery_json(&plan);
@@ -104,7 +109,7 @@ pub(super) async fn rebuild(cluster: &Cluster<'_>, lost: &[NodeId]) -> Result<()
         failure => failure,
     })?;
     cluster.print_done(
-        "The recovery is complete. `quorate partitions` shows the partitions that still lack replicas.",
+        "The recovery is complete. To restore the replication factor, drain or replace the lost hosts; `quorate status` shows the commands.",
     )
 }
 
@@ -128,6 +133,7 @@ fn lock_json(lock: &LockInfo) -> Value {
         "transaction": lock.holder.to_string(),
         "age_seconds": lock.age.as_secs_f64(),
         "is_stuck": lock.is_stuck,
+        "is_stale": lock.is_stale,
     })
 }
 
@@ -142,7 +148,7 @@ fn lock_plan_json(plan: &LockPlan) -> Value {
         json["may_lose_atomicity"] = planned.may_lose_atomicity.into();
         json
     });
-    json!({ "locks": locks.collect::<Value>(), "is_truncated": plan.is_truncated, "unreachable": spans_json(&plan.unreachable) })
+    json!({ "locks": locks.collect::<Value>(), "is_truncated": plan.is_truncated, "stale": spans_json(&plan.stale), "unreachable": spans_json(&plan.unreachable) })
 }
 
 fn recovery_json(plan: &RecoveryPlan) -> Value {

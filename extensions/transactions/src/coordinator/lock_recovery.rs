@@ -1,6 +1,6 @@
 //! An operator's listing of locks, and their resolution when the primary partition is lost or was rebuilt.
 
-use consensus_api::GroupId;
+use consensus_api::{GroupId, Time};
 use futures::future::{join, join_all};
 use futures::{StreamExt, stream};
 use quorate_partitions::{Key, KeyRange};
@@ -19,19 +19,23 @@ const QUERIES_IN_FLIGHT_MAX: usize = 64;
 impl Coordinator {
     pub(crate) async fn list_locks(&self) -> Result<LockList, Error> {
         let query = |part: RangePart| async move {
-            let (query, deadline) = (Query::Locks(part.keys.clone()), self.short_deadline());
-            (
-                self.retry(deadline, || self.query(query.clone(), Freshness::Linearizable, deadline)).await,
-                part,
-            )
+            match self.query_locks(&part, Freshness::Linearizable).await {
+                Err(error) if error.is_transient() => {
+                    (self.query_locks(&part, Freshness::Any).await, true, part)
+                }
+                response => (response, false, part),
+            }
         };
         let mut responses =
             stream::iter(self.parts(&KeyRange::all())?).map(query).buffered(QUERIES_IN_FLIGHT_MAX);
         let mut list = LockList::default();
-        while let Some((response, part)) = responses.next().await {
+        while let Some((response, is_stale, part)) = responses.next().await {
             match response {
                 Ok(Answer::Locks(records)) => {
-                    list.locks.extend(records.into_iter().map(|it| self.lock_info(it)));
+                    list.locks.extend(records.into_iter().map(|it| self.lock_info(it, is_stale)));
+                    if is_stale {
+                        list.stale.push(self.span_of(&part.key())?);
+                    }
                 }
                 Ok(_) => return Err(Error::unexpected()),
                 Err(error) if error.is_transient() => list.unreachable.push(self.span_of(&part.key())?),
@@ -44,7 +48,12 @@ impl Coordinator {
         Ok(list)
     }
 
-    fn lock_info(&self, record: LockRecord) -> LockInfo {
+    async fn query_locks(&self, part: &RangePart, freshness: Freshness) -> Result<Answer, Error> {
+        let deadline = self.short_deadline();
+        self.retry(deadline, || self.query(Query::Locks(part.keys.clone()), freshness, deadline)).await
+    }
+
+    fn lock_info(&self, record: LockRecord, is_stale: bool) -> LockInfo {
         let now = self.clock.wall();
         let (age, is_stuck) = (record.age(now), record.is_stuck(now));
         let LockRecord { held_key: HeldKey { key, holder }, key_count, .. } = record;
@@ -56,20 +65,31 @@ impl Coordinator {
             primary,
             age,
             is_stuck,
+            is_stale,
             attempt: holder.number,
         }
     }
 
     pub(crate) async fn plan_lock_resolution(&self, rebuilt: &[GroupId]) -> Result<LockPlan, Error> {
-        let LockList { locks, is_truncated, unreachable } = self.list_locks().await?;
-        let planned = join_all(locks.into_iter().map(|lock| self.plan_lock(lock, rebuilt))).await;
-        let mut locks = planned.into_iter().collect::<Result<Vec<_>, _>>()?;
-        locks.retain(|planned| planned.lock.is_stuck || planned.may_lose_atomicity);
-        Ok(LockPlan { locks, is_truncated, unreachable })
+        let LockList { locks, is_truncated, stale, unreachable } = self.list_locks().await?;
+        let plan = |lock: LockInfo| {
+            // The listing has already waited for the quorum of these partitions.
+            let lacks_quorum = stale.iter().chain(&unreachable).any(|span| span.contains(&lock.primary.0));
+            self.plan_lock(lock, rebuilt, if lacks_quorum { self.short_deadline() } else { self.deadline() })
+        };
+        let mut locks =
+            join_all(locks.into_iter().map(plan)).await.into_iter().collect::<Result<Vec<_>, _>>()?;
+        locks.retain(|planned| planned.lock.is_stuck || planned.lock.is_stale || planned.may_lose_atomicity);
+        Ok(LockPlan { locks, is_truncated, stale, unreachable })
     }
 
-    async fn plan_lock(&self, lock: LockInfo, rebuilt: &[GroupId]) -> Result<PlannedLock, Error> {
-        let (holder, deadline) = (lock.held_key().holder, self.deadline());
+    async fn plan_lock(
+        &self,
+        lock: LockInfo,
+        rebuilt: &[GroupId],
+        deadline: Time,
+    ) -> Result<PlannedLock, Error> {
+        let holder = lock.held_key().holder;
         let ask = |freshness| {
             let holder = &holder;
             self.retry(deadline, move || self.query_decision(holder, freshness, deadline))
@@ -99,13 +119,16 @@ impl Coordinator {
     }
 
     pub(crate) async fn resolve_locks(&self, plan: &LockPlan) -> Result<usize, Error> {
-        for locks in plan.locks.chunks(LISTED_LOCKS_MAX) {
+        // A partition without a quorum accepts no resolution.
+        let resolvable: Vec<&PlannedLock> =
+            plan.locks.iter().filter(|planned| !planned.lock.is_stale).collect();
+        for locks in resolvable.chunks(LISTED_LOCKS_MAX) {
             join_all(locks.iter().map(|planned| self.resolve_planned(planned)))
                 .await
                 .into_iter()
                 .collect::<Result<(), _>>()?;
         }
-        Ok(plan.locks.len())
+        Ok(resolvable.len())
     }
 
     /// Asks the primary again, because it may have returned since the plan. Discards writes without a decision only if the plan said so.

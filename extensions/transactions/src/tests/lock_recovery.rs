@@ -41,7 +41,7 @@ pub(super) fn lost_primary_dry_run_names_risk_and_resolution_frees_keys() {
     let locks: Vec<_> =
         list.locks.iter().map(|it| (it.key.0[0], it.primary.0[0], it.key_count, it.is_stuck)).collect();
     assert_eq!(locks, [(key(8)[0], key(0)[0], 1, false), (key(10)[0], key(2)[0], 1, false)]);
-    assert!(list.unreachable.len() == 1 && list.unreachable[0].contains(&key(0)));
+    assert!(list.unreachable.is_empty() && list.stale.len() == 1 && list.stale[0].contains(&key(0)));
 
     world.sim.run_for(10 * SECOND);
     let plan = world.on(3, async |app| app.table.plan_lock_resolution(&[]).await).unwrap();
@@ -79,4 +79,16 @@ fn resolution_prefers_a_commit_record_to_the_plan() {
     plan.locks[0].decision = LockDecision::Unknown;
     assert_eq!(world.on(4, async move |app| app.table.resolve_locks(&plan).await), Ok(2));
     assert_eq!(world.read(4, [8]), Ok(same_lists(&[8], &[1])));
+}
+
+#[test]
+fn partition_without_quorum_lists_locks_from_survivor_and_resolves_none() {
+    let mut world = world_with_lost_primary();
+    world.model.stall(&key(8), std::time::Duration::MAX);
+    let plan = world.on(3, async |app| app.table.plan_lock_resolution(&[]).await).unwrap();
+    let expected =
+        [(key(8).to_vec(), LockDecision::Committed, false), (key(10).to_vec(), LockDecision::Unknown, true)];
+    assert_eq!(decisions(&plan), expected);
+    assert!(plan.locks.iter().all(|it| it.lock.is_stale) && plan.stale.len() == 2, "{plan}");
+    assert_eq!(world.on(4, async move |app| app.table.resolve_locks(&plan).await), Ok(0));
 }
