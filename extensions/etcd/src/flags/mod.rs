@@ -86,7 +86,7 @@ impl Action {
                 _ => {}
             }
             let entry = table::find(name).ok_or_else(|| {
-                format!("--{name} is no flag of etcd or quorate-etcd; --help lists the flags")
+                format!("--{name} is not a flag of etcd or quorate-etcd; --help lists the flags")
             })?;
             let value = match value {
                 Some(value) => value,

@@ -94,7 +94,7 @@ fn helm_chart_flags_are_parsed() {
 #[test]
 fn invalid_flag_error_names_flag_and_remedy() {
     for (arguments, expected) in [
-        (&["--lisen-client-urls=http://a:1"][..], "--lisen-client-urls is no flag"),
+        (&["--lisen-client-urls=http://a:1"][..], "--lisen-client-urls is not a flag"),
         (&["--proxy=on"], "--proxy is not supported"),
         (&["--config-file=/nowhere"], "--config-file=/nowhere: "),
         (&["--max-txn-ops=0"], "--max-txn-ops=0: write a number above 0"),

@@ -108,7 +108,7 @@ impl Lifecycle {
         self.start_engine(mode, state, transport).map_err(|error| match &error {
             StartError::Storage(StorageError::Foreign { .. }) if is_copy && mode != RecoveryMode::AcceptMoved => {
                 format!(
-                    "{error}. --accept-moved-data does the same for one start. To begin a new cluster with an older copy, give --force-new-cluster"
+                    "{error}. --accept-moved-data does the same for one start. To bootstrap a new cluster from an older copy, give --force-new-cluster"
                 )
             }
             StartError::Storage(StorageError::Corrupt { .. }) if mode != RecoveryMode::Quarantine => {

@@ -32,7 +32,7 @@ fn truncated() -> io::Error {
 /// Returns the error for a file that is no snapshot.
 fn not_a_snapshot() -> io::Error {
     let remedy = "give a file of `etcdctl snapshot save`, or member/snap/db from the data directory of etcd";
-    invalid_data(format!("it is no snapshot of etcd or quorate-etcd; {remedy}"))
+    invalid_data(format!("it is not a snapshot of etcd or quorate-etcd; {remedy}"))
 }
 
 fn invalid_data(message: String) -> io::Error {

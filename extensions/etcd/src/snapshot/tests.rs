@@ -237,9 +237,9 @@ fn invalid_file_error_names_cause() {
         (&file[..file.len() - 1], "ends early"),
         (&file[..file.len() - 512], "ends early"),
         (&file::BACKUP_MAGIC[..], "ends early"),
-        (&[][..], "no snapshot"),
-        (&[1; 544][..], "no snapshot"),
-        (&other[..], "no snapshot"),
+        (&[][..], "not a snapshot"),
+        (&[1; 544][..], "not a snapshot"),
+        (&other[..], "not a snapshot"),
     ] {
         let refusal = backup_of(file).unwrap_err().to_string();
         assert!(refusal.contains(cause), "{cause}: {refusal}");

@@ -84,10 +84,10 @@ async fn restore_on_any_engine_keeps_history_leases_and_users() {
 fn restore_invalid_file_fails_and_leaves_no_directory() {
     let (cluster, directory) = (Cluster::new("raft"), TempDir::new().unwrap());
     let file = directory.path().join("notes.txt");
-    fs::write(&file, "no snapshot").unwrap();
+    fs::write(&file, "not a snapshot").unwrap();
     for _ in 0..2 {
         let error = cluster.restore(1, &file).unwrap_err();
-        assert!(error.contains("notes.txt: it is no snapshot of etcd or quorate-etcd; give"), "{error}");
+        assert!(error.contains("notes.txt: it is not a snapshot of etcd or quorate-etcd; give"), "{error}");
         assert!(!cluster.data(1).exists());
     }
 }

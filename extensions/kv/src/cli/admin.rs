@@ -26,7 +26,7 @@ pub(crate) async fn run(options: &AdminOptions) -> Result<(), String> {
     let (endpoint, words) = (&options.endpoint, words(&options.admin_request));
     let no_response = |error: &dyn Display| {
         format!(
-            "no member answers at {endpoint}: {error}; name with --endpoint where a member that runs serves its clients"
+            "no member responds at {endpoint}: {error}; give the client address of a running member with --endpoint"
         )
     };
     let stream = TcpStream::connect(endpoint).await.map_err(|error| no_response(&error))?;

@@ -194,7 +194,7 @@ impl NodeOptions {
         let members = unique_peers(&self.peers, "--peer")?;
         if let Some(id) = self.id.filter(|id| !joins && members.address(*id).is_none()) {
             return Err(format!(
-                "--peer does not name member {id}, which this is; an initial member names itself, too, and a member that was \
+                "--peer does not name this member, {id}; list an initial member in its own --peer, and a member that was \
                  added later starts with `kv join`"
             ));
         }

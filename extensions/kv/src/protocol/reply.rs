@@ -144,7 +144,7 @@ impl From<Response> for Reply {
             Response::Many(responses) => Self::Array(responses.into_iter().map(Self::from).collect()),
             Response::Aborted => Self::NilArray,
             Response::LeftOut => Self::Error(
-                "ERR the answer would be too long; ask for less at a time. What was to change has changed"
+                "ERR the reply would be too long; request less at a time. The command's changes were applied"
                     .into(),
             ),
             Response::TypeString => Self::Simple("string"),

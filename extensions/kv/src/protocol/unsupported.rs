@@ -53,11 +53,11 @@ const UNSUPPORTED: &[(&str, &str)] = &[
     ("users but default and admin", "acl"),
     ("modules", "module"),
     (
-        "such look into itself; INFO and ADMIN STATUS show its status",
+        "such introspection; INFO and ADMIN STATUS show its status",
         "monitor slowlog latency memory object debug",
     ),
     ("command that stops it; end the process", "shutdown"),
-    ("command that begins a connection anew; open another one", "reset"),
+    ("command that resets a connection; open a new connection", "reset"),
 ];
 
 /// Returns the error for the command `name`, if `name` is a known but unsupported Redis command.

@@ -64,7 +64,7 @@ fn read_all(path: &Path) -> Result<Vec<String>, String> {
 
 /// Returns the only line of `part` that is not blank. Blanks within that line belong to the password.
 fn only_line(part: &[u8]) -> Result<&str, &'static str> {
-    let text = str::from_utf8(trim(part)).map_err(|_| "it is no text in UTF-8; save it as such")?;
+    let text = str::from_utf8(trim(part)).map_err(|_| "it is not UTF-8 text; save it as UTF-8")?;
     let has_line_breaks = text.contains(['\r', '\n']);
     let mut lines = text.split(['\r', '\n']).filter(|line| !(has_line_breaks && line.trim().is_empty()));
     match (lines.next(), lines.next()) {

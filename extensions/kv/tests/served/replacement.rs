@@ -208,7 +208,7 @@ fn admin_invalid_request_error_names_remedy() {
     let unreachable =
         crate::processes::kv().args(["admin", "--endpoint", "127.0.0.1:1", "members"]).output().unwrap();
     let output = String::from_utf8_lossy(&unreachable.stderr).into_owned();
-    assert!(output.contains("name with --endpoint where a member that runs serves its clients"), "{output}");
+    assert!(output.contains("give the client address of a running member with --endpoint"), "{output}");
     let usage = cluster.query::<String>(1, &["ADMIN", "NONSENSE"]).unwrap_err().to_string();
     assert!(usage.contains("ADMIN MEMBERS, STATUS, ADD id host:port"), "{usage}");
     let members_reply = cluster.query::<String>(1, &["ADMIN", "MEMBERS"]).unwrap();

@@ -57,7 +57,8 @@ impl Verifier {
         let (common_names, hosts) = (config.allowed_common_names.clone(), config.allowed_hosts.clone());
         if trust.is_none() && !(common_names.is_empty() && hosts.is_empty()) {
             return Err(TransportError(
-                "names in certificates prove nothing without an authority; give one".to_owned(),
+                "names in certificates prove nothing without an authority; give the authority's certificate"
+                    .to_owned(),
             ));
         }
         let algorithms = config.provider().signature_verification_algorithms;

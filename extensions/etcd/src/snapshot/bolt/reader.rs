@@ -92,7 +92,7 @@ impl<F: Read + Seek> Reader<F> {
         let (mut unvisited, mut last_key) = (Vec::new(), Vec::new());
         loop {
             let siblings = unvisited.len();
-            for element in elements(&page).ok_or_else(|| damaged("a page is no valid branch or leaf"))? {
+            for element in elements(&page).ok_or_else(|| damaged("a page is not a valid branch or leaf"))? {
                 match element {
                     Element::Child(id) => unvisited.push(id),
                     Element::Entry { flags, .. } if flags != expected => return Err(not_a_snapshot()),
