@@ -98,7 +98,7 @@ pub(crate) async fn slow_backup_blocks_no_request_and_restores<E: Engine>() {
     });
     let sending = async {
         let refused = operator.members().await.unwrap_err().to_string();
-        assert!(refused.contains("waits for the backup with which it begins"), "{refused}");
+        assert!(refused.contains("waits for a backup to restore"), "{refused}");
         for (sent, words) in [
             (&backup[..backup.len() / 2], "is cut off after"),
             (&[&backup[..], b"x"].concat(), "something else follows"),

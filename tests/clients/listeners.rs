@@ -160,7 +160,7 @@ pub(crate) async fn clients_beyond_the_limit_are_refused_with_a_reason<E: Engine
     let mut second = TcpStream::connect(cluster.address(1)).await.unwrap();
     second.write_all(&handshake("counters")).await.unwrap();
     let refusal = String::from_utf8_lossy(&read_until_closed(&mut second).await).into_owned();
-    assert!(refusal.contains("as many clients as it takes"), "{refusal}");
+    assert!(refusal.contains("has reached its limit of clients"), "{refusal}");
     assert!(cluster.client(client_config()).execute(&1).await.is_ok(), "another member takes the client");
 }
 

@@ -155,7 +155,9 @@ pub(crate) async fn unix_socket_admits_only_secret_and_tls<E: Engine>() {
         let refusal = refusal(credentials.secret(secret(1))).await;
         assert!(refusal.contains(reason), "{refusal}");
     }
-    assert!(refusal(credentials.clone().secret(secret(3))).await.contains("secret is none that"));
+    assert!(
+        refusal(credentials.clone().secret(secret(3))).await.contains("does not accept the client's secret")
+    );
     assert_eq!(client(&path, credentials.secret(secret(1))).execute(&3).await.unwrap(), 3);
 }
 

@@ -31,8 +31,9 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const TIMED_OUT: &str = "has sent nothing for 30 s";
 const CLOSED: &str = "closed the connection";
 const RESTORE_UNKNOWN: &str =
-    "the connection broke before the node said whether it has begun with the backup; look at its log";
-const RESTORE_TIMED_OUT: &str = "the node was sent the whole backup, and has been silent for 30 s: it hangs; look at its log, and start it again";
+    "the connection broke before the node confirmed the restore; check the node's log";
+const RESTORE_TIMED_OUT: &str =
+    "the node was sent the whole backup, and has not responded for 30 s; check its log, and restart it";
 
 /// A dedicated connection for a backup or a restore.
 struct BackupConnection<'a> {
@@ -136,7 +137,7 @@ impl AdminClient {
                 Ok(BackupFrame::Reply((_, Ok(_)))) | Err(_) => {
                     last_error = Error::unreachable(
                         address,
-                        "it closed the connection; an older version knows no backups over it",
+                        "it closed the connection; an older version does not support backups on the client port",
                     );
                 }
             }
@@ -155,7 +156,7 @@ impl AdminClient {
         match connection.next().await {
             Ok(BackupFrame::Reply((_, Ok(Reply::Query(response))))) => Ok(*response == [1]),
             Ok(BackupFrame::Reply((_, Err(error)))) => Err(error),
-            Ok(_) => Err(Error::unreachable(address, "its answer is invalid")),
+            Ok(_) => Err(Error::unreachable(address, "its response is invalid")),
             Err(problem) => Err(Error::unreachable(address, &format!("it {problem}"))),
         }
     }
@@ -173,7 +174,7 @@ impl AdminClient {
         // The node may be busy with another backup for a long time, and sends heartbeats meanwhile.
         match next(&mut reader).await {
             Ok(BackupFrame::Reply((_, started))) => started?,
-            Ok(BackupFrame::Chunk(_)) => return Err(Error::unreachable(address, "its answer is invalid")),
+            Ok(BackupFrame::Chunk(_)) => return Err(Error::unreachable(address, "its response is invalid")),
             Err(problem) => return Err(Error::unreachable(address, &format!("it {problem}"))),
         };
         // Set before the last chunk is sent: from then on the node may complete the restore, even if the connection breaks.
@@ -208,7 +209,7 @@ impl AdminClient {
             Err(TIMED_OUT) if may_be_complete => Err(Error::OutcomeUnknown { reason: RESTORE_TIMED_OUT }),
             _ if may_be_complete => Err(Error::OutcomeUnknown { reason: RESTORE_UNKNOWN }),
             Err(TIMED_OUT) => refused(format!(
-                "{address} {TIMED_OUT}, and lacks a part of the backup: it hangs; start it again for a restore"
+                "{address} {TIMED_OUT}, and lacks a part of the backup: it hangs; restart it for a restore"
             )),
             _ => refused(format!(
                 "the connection to {address} broke before it had the whole backup; try again"

@@ -45,8 +45,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout of other read-only calls. A change has no client-side timeout, because the members enforce their own.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-const NO_RESPONSE: &str = "the member that was asked has not answered; look at the members";
-const INVALID_RESPONSE: &str = "the member's answer is invalid; look at the members";
+const NO_RESPONSE: &str = "the member has not responded; check the membership";
+const INVALID_RESPONSE: &str = "the member's response is invalid; check the membership";
 
 impl AdminClient {
     /// Creates a client for the client listeners at `addresses` (`host:port`), with a secret if the members require it. An empty `cluster`
@@ -273,7 +273,7 @@ impl AdminClient {
 async fn send_call(remote: &Remote, call: &AdminCall) -> Result<Bytes, Error> {
     match remote.call(&Call::Admin(call.clone())).await? {
         Reply::Query(response) => Ok(response),
-        Reply::Session(..) => Err(invalid(WireError("an answer to another request"))),
+        Reply::Session(..) => Err(invalid(WireError("a response to another request"))),
     }
 }
 
@@ -284,11 +284,11 @@ async fn call_local<T>(
     call: &AdminCall,
     decode: fn(Bytes) -> Result<T, WireError>,
 ) -> Result<T, Error> {
-    let hung = |_| Err(Error::unreachable(address, "it does not answer"));
+    let hung = |_| Err(Error::unreachable(address, "it does not respond"));
     decode(timeout(STATUS_TIMEOUT, send_call(remote, call)).await.unwrap_or_else(hung)?).map_err(invalid)
 }
 
 fn invalid(error: WireError) -> Error {
-    tracing::warn!("a member's answer to an admin call is invalid: {}", error.0);
+    tracing::warn!("a member's response to an admin call is invalid: {}", error.0);
     Error::OutcomeUnknown { reason: INVALID_RESPONSE }
 }

@@ -30,7 +30,7 @@ pub(crate) struct Attempts {
     pub(crate) uncertain: bool,
 }
 
-pub(crate) const NO_RESPONSE: &str = "no member answered before the client's deadline";
+pub(crate) const NO_RESPONSE: &str = "no member responded before the client's deadline";
 /// Upper bound of the request timeout: 100 years. A larger timeout would overflow the clock.
 const DEADLINE_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 

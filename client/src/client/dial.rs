@@ -13,7 +13,7 @@ use crate::client::handshake::client_handshake;
 use crate::protocol::keepalive::enable_keepalive_if_tcp;
 use crate::protocol::wire::Destination;
 
-const NO_RESPONSE: &str = "it does not answer";
+const NO_RESPONSE: &str = "it does not respond";
 /// Delay before the next address is tried in parallel: the connection attempt delay of RFC 8305.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 

@@ -7,9 +7,10 @@ use consensus_api::{Error, Payload};
 
 use crate::client::credentials::ClientCredentials;
 use crate::client::remote::Remote;
+use crate::protocol::admin_call::AdminCall;
 use crate::protocol::extension::ExtensionRequest;
 use crate::protocol::message::{Reply, encode};
-use crate::protocol::wire::Call;
+use crate::protocol::wire::{Call, NO_GROUP};
 
 const INVALID_RESPONSE: &str =
     "the member's response does not decode; build the client and the members with the same types";
@@ -44,27 +45,37 @@ impl<R: ExtensionRequest> ExtensionClient<R> {
     /// * [`Error::OutcomeUnknown`] if the request was sent, and no valid response arrived.
     pub fn call(&self, request: &R) -> impl Future<Output = Result<R::Response, Error>> + Send + use<'_, R> {
         let call = encode(request).map(Call::Extension);
-        async move {
-            let Reply::Query(response) = self.send(&call?).await? else {
-                return Err(Error::OutcomeUnknown { reason: INVALID_RESPONSE });
-            };
-            R::Response::decode(response).map_err(|_| Error::OutcomeUnknown { reason: INVALID_RESPONSE })
-        }
+        async move { send(&self.members, &call?).await }
     }
 
-    async fn send(&self, call: &Call) -> Result<Reply, Error> {
-        let mut last_error =
-            Error::Refused { reason: "the client knows no member; configure at least 1 address".to_owned() };
-        for member in &self.members {
-            match member.call(call).await {
-                // A failed handshake says more than an address at which nothing listens.
-                Err(error) if error.is_unreachable() && last_error.is_handshake_failure() => {}
-                Err(error) if error.is_unreachable() => last_error = error,
-                reply => return reply,
-            }
-        }
-        Err(last_error)
+    /// Returns whether the first member that admits this client serves the extension. Every permission allows this call.
+    ///
+    /// # Errors
+    /// An [unreachable](Error::is_unreachable) error if no member admits this client. A member of a release without extensions closes the
+    /// connection, which gives such an error or [`Error::OutcomeUnknown`].
+    pub async fn is_served(&self) -> Result<bool, Error> {
+        let listeners: Vec<Remote> = self.members.iter().map(|member| member.in_group(NO_GROUP)).collect();
+        let names: Vec<String> = send(&listeners, &Call::Admin(AdminCall::Extensions)).await?;
+        Ok(names.iter().any(|name| name == R::EXTENSION))
     }
+}
+
+/// Sends `call` to the first of `members` that admits the client, and decodes the response.
+async fn send<T: Payload>(members: &[Remote], call: &Call) -> Result<T, Error> {
+    let invalid = || Error::OutcomeUnknown { reason: INVALID_RESPONSE };
+    let mut last_error =
+        Error::Refused { reason: "the client knows no member; configure at least 1 address".to_owned() };
+    for member in members {
+        match member.call(call).await {
+            Ok(Reply::Query(response)) => return T::decode(response).map_err(|_| invalid()),
+            Ok(_) => return Err(invalid()),
+            // A failed handshake says more than an address at which nothing listens.
+            Err(error) if error.is_unreachable() && last_error.is_handshake_failure() => {}
+            Err(error) if error.is_unreachable() => last_error = error,
+            Err(error) => return Err(error),
+        }
+    }
+    Err(last_error)
 }
 
 impl<R> fmt::Debug for ExtensionClient<R> {

@@ -14,14 +14,14 @@ use crate::protocol::wire::{
     WELCOME, nonce,
 };
 
-const NO_LISTENER: &str = "what listens there is no client port of a cluster";
+const NO_LISTENER: &str = "the address is not the client port of a cluster";
 const CLOSED: &str =
     "it closed the connection, as the members' port does; give the address of the member's client port";
-const CLOSED_TO_PROOFS: &str = "it closed the connection, as the members' port does; give the address of the member's client port, or upgrade a member that knows no secrets";
-pub(crate) const CLOSED_TO_GROUPS: &str = "it closed the connection, as the members' port does; give the address of the member's client port, or upgrade a member that knows no groups";
-pub(crate) const CLOSED_TO_EXTENSIONS: &str = "it closed the connection, as the members' port does; give the address of the member's client port, or upgrade a member that knows no extensions";
+const CLOSED_TO_PROOFS: &str = "it closed the connection, as the members' port does; give the address of the member's client port, or upgrade a member that does not support secrets";
+pub(crate) const CLOSED_TO_GROUPS: &str = "it closed the connection, as the members' port does; give the address of the member's client port, or upgrade a member that does not support groups";
+pub(crate) const CLOSED_TO_EXTENSIONS: &str = "it closed the connection, as the members' port does; give the address of the member's client port, or upgrade a member that does not support extensions";
 pub(crate) const UNPROVEN: &str =
-    "it does not know the client's secret; give it the same one, or check the address";
+    "it does not know the client's secret; give it the same secret, or check the address";
 
 /// Runs the client side of the handshake. The error states why the client was not admitted.
 pub(crate) async fn client_handshake(

@@ -152,7 +152,7 @@ impl<S: Queryable> Client<S> {
     /// The errors of [`query`](Self::query).
     pub async fn query_at(&self, level: ReadLevel, query: &S::Query) -> Result<S::Answer, Error> {
         let response = self.shared.query(level, encode(query)?).await?;
-        let reason = "its answer does not decode; client and members differ in their types";
+        let reason = "its response does not decode; client and members differ in their types";
         S::Answer::decode(response).map_err(|error| undecodable(&error, reason))
     }
 
@@ -330,7 +330,7 @@ impl Shared {
 }
 
 fn undecodable(error: &consensus_api::PayloadError, reason: &'static str) -> Error {
-    tracing::warn!("an answer does not decode, so client and members differ in their types: {error}");
+    tracing::warn!("a response does not decode, so client and members differ in their types: {error}");
     Error::OutcomeUnknown { reason }
 }
 

@@ -200,7 +200,8 @@ impl Remote {
         let inner = &self.inner;
         let unresponsive = || {
             let handshake_failure = lock(&inner.handshake_failure).clone();
-            handshake_failure.unwrap_or_else(|| inner.unreachable("it did not answer a moment ago"))
+            handshake_failure
+                .unwrap_or_else(|| inner.unreachable("it did not respond to the last attempt to connect"))
         };
         let current = inner.connection.clone();
         let current = match inner.unresponsive_since() {

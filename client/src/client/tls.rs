@@ -103,7 +103,7 @@ impl ClientTls {
     pub fn server_name(self, name: &str) -> Result<Self, TransportError> {
         let parsed = ServerName::try_from(name.to_owned());
         let name = parsed.map_err(|_| {
-            TransportError(format!("{name:?} is no host name; give one that the member's certificate holds"))
+            TransportError(format!("{name:?} is not a host name; use a name from the member's certificate"))
         })?;
         Ok(Self { name: Some(name), ..self })
     }
@@ -143,7 +143,7 @@ impl ClientTls {
             Ok(stream) => Ok(Socket::Tls(Box::new(stream.into()))),
             Err(error) => Err(refusal_in(&error).unwrap_or_else(|| {
                 format!(
-                    "it does not answer with TLS ({error}); give it a certificate, or connect without TLS"
+                    "it does not respond with TLS ({error}); give it a certificate, or connect without TLS"
                 )
             })),
         }
@@ -155,7 +155,8 @@ impl Sources for Files {
 
     fn load(&self) -> Result<Self::Loaded, TransportError> {
         let authority = self.authority.read()?;
-        let authorities = tls::authorities(&authority, "give the one that signs the members' certificates")?;
+        let authorities =
+            tls::authorities(&authority, "give the authority that signs the members' certificates")?;
         let (mut audit, mut identity) = (CertificateAudit::default(), None);
         audit.add_authorities(&authority, &self.authority);
         if let Some((certificate, key)) = &self.client_certificate {
@@ -181,7 +182,7 @@ pub(crate) fn refusal_in(error: &io::Error) -> Option<String> {
             "another authority has signed its certificate; give the client that authority's".to_owned()
         }
         Error::InvalidCertificate(problem) => {
-            format!("its certificate is not accepted: {problem}; give the member another one")
+            format!("its certificate is not accepted: {problem}; give the member another certificate")
         }
         Error::AlertReceived(AlertDescription::NoApplicationProtocol) => {
             "it uses TLS for something else; give the address of its clients' port".to_owned()
@@ -193,7 +194,7 @@ pub(crate) fn refusal_in(error: &io::Error) -> Option<String> {
             )
         }
         Error::AlertReceived(alert) => format!(
-            "it does not accept the client's certificate ({alert:?}); give the client one that its authority for clients has signed"
+            "it does not accept the client's certificate ({alert:?}); give the client a certificate that its authority for clients has signed"
         ),
         _ => return None,
     })

@@ -48,15 +48,14 @@ pub(crate) enum AdminCall {
     NoopRead,
     /// Runs a health check.
     Health,
+    /// Lists the names of the extensions that a listener serves. Valid only on a connection to `NO_GROUP`.
+    Extensions,
 }
 
 impl AdminCall {
     /// Returns the permission that this call requires.
     pub(crate) const fn permission(&self) -> Permission {
-        match self {
-            Self::Status | Self::Members | Self::Groups | Self::NoopRead | Self::Health => Permission::Read,
-            _ => Permission::Administer,
-        }
+        if self.is_read_only() { Permission::Read } else { Permission::Administer }
     }
 
     /// Returns the address in this call, or an empty string.
@@ -69,7 +68,10 @@ impl AdminCall {
 
     /// Returns whether this call is read-only, and therefore safe to retry.
     pub(crate) const fn is_read_only(&self) -> bool {
-        matches!(self, Self::Status | Self::Members | Self::Groups | Self::NoopRead | Self::Health)
+        matches!(
+            self,
+            Self::Status | Self::Members | Self::Groups | Self::NoopRead | Self::Health | Self::Extensions
+        )
     }
 
     pub(crate) fn encode(&self, out: &mut BytesMut) {
@@ -91,6 +93,7 @@ impl AdminCall {
             Self::NoopWrite { .. } => (15, None, ""),
             Self::NoopRead => (16, None, ""),
             Self::Health => (17, None, ""),
+            Self::Extensions => (18, None, ""),
         };
         out.put_u8(kind);
         out.put_u8(u8::from(node.is_some()));
@@ -124,6 +127,7 @@ impl AdminCall {
             15 => Self::NoopWrite { padding: from },
             16 => Self::NoopRead,
             17 => Self::Health,
+            18 => Self::Extensions,
             _ => return Err(WireError("an unknown admin call")),
         })
     }
@@ -163,6 +167,7 @@ mod tests {
             AdminCall::NoopWrite { padding: Bytes::from_static(&[0, 255]) },
             AdminCall::NoopRead,
             AdminCall::Health,
+            AdminCall::Extensions,
         ] {
             assert_eq!(AdminCall::decode(encoded(&call)), Ok(call));
         }
@@ -177,7 +182,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn decode_arbitrary_bytes_never_panics(kind in 0..19_u8, noise: Vec<u8>) {
+        fn decode_arbitrary_bytes_never_panics(kind in 0..20_u8, noise: Vec<u8>) {
             let _ = AdminCall::decode([&[kind], &noise[..]].concat().into());
         }
     }

@@ -19,9 +19,9 @@ use crate::server::budget::{Outgoing, Reservation};
 const CHUNKS_MAX: usize = 4;
 
 const ALREADY_RUNNING: &str =
-    "this node runs already, and a backup begins a new cluster; name a node that waits for one";
+    "this node runs already, and a restore bootstraps a new cluster; name a node that waits for a backup";
 
-const NAMES_A_GROUP: &str = "the groups are listed only on a connection that names no group";
+const NAMES_A_GROUP: &str = "groups and extensions are listed only on a connection that names no group";
 
 /// A type-erased [`Host`].
 pub(crate) trait AnyHost: Send + Sync {
@@ -76,7 +76,9 @@ pub(crate) async fn execute_admin_call<S: StateMachine, D>(
             return Ok(Bytes::copy_from_slice(&node.take_snapshot().await?.0.to_le_bytes()));
         }
         AdminCall::AwaitsBackup => return Ok(Bytes::from_static(&[0])),
-        AdminCall::Groups => return Err(Error::Refused { reason: NAMES_A_GROUP.to_owned() }),
+        AdminCall::Groups | AdminCall::Extensions => {
+            return Err(Error::Refused { reason: NAMES_A_GROUP.to_owned() });
+        }
         AdminCall::Backup { .. } | AdminCall::Restore => {
             return Err(Error::Refused { reason: ALREADY_RUNNING.to_owned() });
         }

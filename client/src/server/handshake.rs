@@ -18,11 +18,12 @@ use crate::protocol::wire::{
 };
 use crate::server::access::ClientAccess;
 
-pub(crate) const FULL: &str = "the member has as many clients as it takes; try another, or later";
-const ASKS_FOR_SECRET: &str = "it asks for a secret; give the client one that it knows";
+pub(crate) const FULL: &str = "the member has reached its limit of clients; try another member, or try later";
+const ASKS_FOR_SECRET: &str = "it asks for a secret; give the client a secret that it accepts";
 #[cfg(feature = "tls")]
-const ASKS_FOR_PROOF: &str = "it asks for a secret or a certificate; give the client one that it knows";
-const WRONG_SECRET: &str = "the client's secret is none that this member knows; give both the same";
+const ASKS_FOR_PROOF: &str =
+    "it asks for a secret or a certificate; give the client a credential that it accepts";
+const WRONG_SECRET: &str = "this member does not accept the client's secret; give both the same secret";
 const UNEXPECTED_TLS: &str =
     "it uses TLS, and this port has no certificate; use TLS on both sides or on neither";
 const NO_CREDENTIAL: &str = "it has no credential; give it a secret or certificate that this member accepts";

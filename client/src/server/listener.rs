@@ -19,7 +19,7 @@ use crate::lock::lock;
 use crate::protocol::admin_call::AdminCall;
 use crate::protocol::extension::ExtensionRequest;
 use crate::protocol::groups::{self, GroupStatus};
-use crate::protocol::message::Reply;
+use crate::protocol::message::{Reply, encode};
 use crate::protocol::permission::Permission;
 use crate::protocol::stream::{read_frame, write_flushed};
 use crate::protocol::wire::{self, Call, Destination, NO_GROUP, OVERHEAD_BYTES};
@@ -159,12 +159,13 @@ impl ClientListener {
         if (node.cluster(), node.id()) != (cluster, *id) {
             let (other, other_cluster) = (node.id(), node.cluster());
             let reason = format!(
-                "this listener is that of node {id} of {cluster}, not of node {other} of {other_cluster}; open another one"
+                "this listener belongs to node {id} of {cluster}, not to node {other} of {other_cluster}; open another listener"
             );
             return Err(Error::Refused { reason });
         }
         if node.group() == NO_GROUP {
-            let reason = format!("to clients the number {NO_GROUP} means no group; give this group another");
+            let reason =
+                format!("to clients the number {NO_GROUP} means no group; give this group another number");
             return Err(Error::Refused { reason });
         }
         self.shared.serve_group(node);
@@ -181,21 +182,21 @@ impl ClientListener {
     /// Lets operators inspect groups that an extension manages. `find` returns the current node of a group on this listener's host.
     ///
     /// A client can read the status, the members and the health of such a group, take a snapshot and transfer its leadership. Commands,
-    /// queries, backups and membership changes are refused, because they would bypass the extension. If `find` has a node of group 0
-    /// now, the health checks of that node report the address and the certificates of this listener.
+    /// queries, backups and membership changes are refused, because they would bypass the extension. To report this listener in
+    /// the health checks of such a group, add [`health_check`](Self::health_check) to its node.
     pub fn add_managed_groups<S: StateMachine, D: 'static>(
         &self,
         find: impl Fn(GroupId) -> Option<Node<S, D>> + Send + Sync + 'static,
     ) {
         let Shared { host, access, managed, .. } = &*self.shared;
-        let health_check = find(GroupId::ZERO).map(|node| node.add_health_check(self.shared.health_check()));
-        let groups = ManagedGroups {
-            find: Box::new(find),
-            host: host.clone(),
-            access: access.clone(),
-            _health_check: health_check,
-        };
+        let groups = ManagedGroups { find: Box::new(find), host: host.clone(), access: access.clone() };
         lock(managed).push(Arc::new(groups));
+    }
+
+    /// Returns a check for [`Node::add_health_check`] that reports the address and the certificates of this listener.
+    /// [`add_group`](Self::add_group) adds this check automatically.
+    pub fn health_check(&self) -> impl Fn(&mut Findings) + Send + Sync + use<> {
+        self.shared.health_check()
     }
 
     /// Returns the name of the cluster and the ID of the node or host that the listener was opened on.
@@ -296,7 +297,7 @@ impl Shared {
         let service = match destination {
             Destination::Group(NO_GROUP) => return Ok(None),
             Destination::Group(group) => self.group_service(group).ok_or_else(|| {
-                format!("it does not serve group {group}; name one that it serves: `quorate groups` lists them")
+                format!("it does not serve group {group}; `quorate groups` lists the groups that it serves")
             }),
             Destination::Extension(name) => lock(&self.extensions).get(name.as_str()).cloned().ok_or_else(|| {
                 format!("it does not serve {name:?}; check the address, or add that extension to the member's client listener")
@@ -335,12 +336,12 @@ impl Shared {
         };
         match service {
             Some(service) => service.serve(socket, permission, self.limits.clone()).await,
-            None => drop(self.list_groups(socket).await),
+            None => drop(self.serve_lists(socket).await),
         }
     }
 
-    /// Serves a connection to `NO_GROUP`, which can only list the groups. Every permission allows that.
-    async fn list_groups(&self, mut socket: Socket<ByteStream>) -> Option<()> {
+    /// Serves a connection to `NO_GROUP`, which can only list the groups and the extensions. Every permission allows that.
+    async fn serve_lists(&self, mut socket: Socket<ByteStream>) -> Option<()> {
         let Limits { config, responses, .. } = &*self.limits;
         loop {
             let contents =
@@ -348,8 +349,13 @@ impl Shared {
             let (number, call) = wire::decode_call(contents).ok()?;
             let reply = match call {
                 Call::Admin(AdminCall::Groups) => Ok(Reply::Query(groups::encode(&self.groups()))),
+                Call::Admin(AdminCall::Extensions) => {
+                    let names: Vec<String> =
+                        lock(&self.extensions).keys().map(|name| (*name).to_owned()).collect();
+                    encode(&names).map(Reply::Query)
+                }
                 _ => Err(Error::Refused {
-                    reason: format!("no group has the number {NO_GROUP}; name another"),
+                    reason: format!("no group has the number {NO_GROUP}; name another group"),
                 }),
             };
             let (frame, _share) = outgoing(number, true, (None, reply), None, "", responses);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use consensus_api::{Error, GroupId, Membership, StateMachine};
-use node::{HealthCheckGuard, Node, Status};
+use node::{Node, Status};
 
 use crate::protocol::admin_call::AdminCall;
 use crate::protocol::message::Reply;
@@ -22,7 +22,6 @@ pub(crate) struct ManagedGroups<S: StateMachine, D> {
     /// `None` if the listener was opened on a node.
     pub(crate) host: Option<Arc<dyn AnyHost>>,
     pub(crate) access: Arc<ClientAccess>,
-    pub(crate) _health_check: Option<HealthCheckGuard>,
 }
 
 /// A type-erased [`ManagedGroups`].

@@ -36,7 +36,7 @@ use crate::server::handshake::server_handshake;
 const IO_TIMEOUT: Duration = Duration::from_secs(10);
 /// Idle timeout of an upload. Generous, because the sender's disk may be slow, and TCP keepalive detects a dead machine earlier.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
-const AWAITING_BACKUP: &str = "this node waits for the backup with which it begins; send one with `quorate restore FILE`, or start it without a restore";
+const AWAITING_BACKUP: &str = "this node waits for a backup to restore; send the backup with `quorate restore FILE`, or start it without a restore";
 
 /// A listener that receives the backup from which a new cluster is bootstrapped. An operator sends the backup with `quorate restore FILE` or
 /// [`AdminClient::restore`](crate::AdminClient::restore). Only the service can decode its state, so the service opens this listener instead

@@ -234,13 +234,13 @@ impl Sources for Files {
         audit.add_certificate(&certificate, &self.certificate);
         if let Some(issuer) = &self.issuer {
             let content = issuer.read()?;
-            tls::authorities(&content, "give the one that signs the certificate for clients")?;
+            tls::authorities(&content, "give the authority that signs the certificate for clients")?;
             audit.add_authorities(&content, issuer);
             audit.require_issuer(&certificate, CertificateUsage::Server, &content, issuer);
         }
         let (mut admitted, mut all) = (Vec::new(), RootCertStore::empty());
         for (permission, authority) in &self.admitted {
-            let remedy = "give the one that signs the clients' certificates";
+            let remedy = "give the authority that signs the clients' certificates";
             let content = authority.read()?;
             let authorities = tls::authorities(&content, remedy)?;
             audit.add_authorities(&content, authority);

@@ -202,11 +202,11 @@ pub(crate) async fn restore(
             let (restored, retry_command) =
                 (join_endpoints(restored), restore_command(file, &join_endpoints(remaining)));
             return Err(Failure::after_change(format!(
-                "{problem}\nThese have begun with the backup, and keep it: {restored}. Once the node at {endpoint} waits for a backup again: {retry_command}"
+                "{problem}\nThese nodes have restored the backup, and keep it: {restored}. Once the node at {endpoint} waits for a backup again: {retry_command}"
             )));
         }
         if !options.json {
-            print(&format!("The node at {} has begun with the backup.\n", printable(endpoint)))
+            print(&format!("The node at {} has restored the backup.\n", printable(endpoint)))
                 .map_err(Failure::after_change)?;
         }
         remaining = others;
@@ -249,7 +249,7 @@ async fn check_that_all_wait(nodes: &[(&str, AdminClient)], file: &Path) -> Resu
             waiting => format!("continue with the others: {}", restore_command(file, &waiting.join(","))),
         };
         problems.push(format!(
-            "these nodes run already: {}. If they have begun with this backup, {advice}. If not, name nodes that wait for a backup",
+            "these nodes run already: {}. If they have restored this backup, {advice}. If not, name nodes that wait for a backup",
             running.join(",")
         ));
     }

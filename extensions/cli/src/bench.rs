@@ -263,6 +263,6 @@ async fn probe(kind: Kind, connections: &[Arc<AdminClient>], padding: &Bytes) ->
 }
 
 fn probe_failure(kind: Kind, error: Option<Error>) -> String {
-    let timeout = || format!("no response in {} s; look at `quorate status`", PROBE_TIMEOUT.as_secs());
+    let timeout = || format!("no response in {} s; check `quorate status`", PROBE_TIMEOUT.as_secs());
     format!("{} cannot be measured: {}", kind.name(), error.map_or_else(timeout, |error| error.to_string()))
 }

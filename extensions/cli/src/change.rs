@@ -123,17 +123,17 @@ fn removal_warning(members: &Membership, id: NodeId, forced: bool, unfit_nodes: 
         (remaining.len(), remaining.iter().filter(|voter| !unfit_nodes.contains(voter)).count());
     if forced {
         return Some(format!(
-            "Until a majority of the {count} remaining voters answers, the cluster will serve nothing."
+            "Until a majority of the {count} remaining voters responds, the cluster will serve nothing."
         ));
     }
     let majority = count / 2 + 1;
     let learners = if members.members().any(|member| !members.is_voter(member)) {
-        " That risk ends once a learner is promoted. A cluster with discovery promotes a standby by itself."
+        " That risk ends once a learner is promoted. A cluster with discovery promotes a standby automatically."
     } else {
         ""
     };
     (reachable <= majority).then(|| {
-        format!("{reachable} of the {count} remaining voters are healthy: the next failure of one stops the cluster.{learners}")
+        format!("{reachable} of the {count} remaining voters are healthy: the next failure of a voter stops the cluster.{learners}")
     })
 }
 

@@ -23,8 +23,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::CommandFactory;
-use quorate::admin::{AdminClient, Membership};
-use quorate_partitions::PartitionsAdmin;
+use quorate::admin::Membership;
 use serde_json::json;
 
 use failure::Failure;
@@ -97,22 +96,19 @@ async fn run(options: &Options) -> Result<(), Failure> {
 async fn run_on_cluster(options: &Options) -> Result<(), Failure> {
     let credentials = options.credentials.read()?;
     let endpoints = options.endpoints()?;
-    let client = |endpoints: &[&str]| {
-        let endpoints = endpoints.iter().copied();
-        AdminClient::with_credentials(options.cluster.clone(), endpoints, credentials.clone())
-            .in_group(options.group.unwrap_or(0))
-    };
+    let client = |endpoints: &[&str]| options.admin(endpoints, &credentials);
     let admin = client(&endpoints);
     match &options.command {
         Command::Status { check } => {
-            let is_healthy = status::show(&ClusterSurvey::run(&endpoints, client).await, options)?;
+            let is_healthy =
+                status::show(&ClusterSurvey::run(&endpoints, options, &credentials).await, options)?;
             if *check && !is_healthy {
                 std::process::exit(PROBLEM_EXIT_CODE);
             }
             Ok(())
         }
         Command::Watch => loop {
-            let survey = ClusterSurvey::run(&endpoints, client).await;
+            let survey = ClusterSurvey::run(&endpoints, options, &credentials).await;
             if !options.json && io::stdout().is_terminal() {
                 print(CLEAR)?;
             }
@@ -121,11 +117,7 @@ async fn run_on_cluster(options: &Options) -> Result<(), Failure> {
             }
             tokio::time::sleep(WATCH_INTERVAL).await;
         },
-        Command::Wait(settings) => {
-            let partitions =
-                PartitionsAdmin::remote(&options.cluster, endpoints.iter().copied(), credentials.clone());
-            Ok(wait::run(&endpoints, client, &partitions, settings, options).await?)
-        }
+        Command::Wait(settings) => Ok(wait::run(&endpoints, &credentials, settings, options).await?),
         Command::Bench(settings) => Ok(bench::run(&endpoints, client, settings, options).await?),
         Command::Groups => Ok(groups::show(&admin.groups().await, options)?),
         Command::Members => {
@@ -145,7 +137,9 @@ async fn run_on_cluster(options: &Options) -> Result<(), Failure> {
             backup::write(&admin, file, *overwrite, *local, options).await
         }
         Command::Restore(_) if options.group.is_some_and(|group| group != 0) => {
-            Err("a backup begins a new cluster, not a group of a host; leave out --group".to_owned().into())
+            Err("a restore bootstraps a new cluster, not a group of a host; leave out --group"
+                .to_owned()
+                .into())
         }
         Command::Restore(settings) => {
             let nodes: Vec<_> = endpoints.iter().map(|endpoint| (*endpoint, client(&[*endpoint]))).collect();

@@ -79,7 +79,7 @@ pub(crate) fn check_no_group(options: &Options) -> Result<(), String> {
     match options.group {
         None | Some(0) => Ok(()),
         Some(_) => {
-            Err("this command begins a new cluster, not a group of a host; leave out --group".to_owned())
+            Err("this command bootstraps a new cluster, not a group of a host; leave out --group".to_owned())
         }
     }
 }

@@ -6,6 +6,8 @@ use clap::{Parser, Subcommand};
 use clap_complete::Shell;
 use program::{address, name};
 use quorate::NodeId;
+use quorate::admin::AdminClient;
+use quorate::client::ClientCredentials;
 use serde_json::Value;
 
 use crate::credentials::Credentials;
@@ -63,6 +65,12 @@ impl Options {
             return Err("no node is given; name some with --endpoint HOST:PORT".to_owned());
         }
         Ok(endpoints)
+    }
+
+    /// Returns a client for the selected group on `endpoints`.
+    pub(crate) fn admin(&self, endpoints: &[&str], credentials: &ClientCredentials) -> AdminClient {
+        AdminClient::with_credentials(self.cluster.clone(), endpoints.iter().copied(), credentials.clone())
+            .in_group(self.group.unwrap_or(0))
     }
 
     /// Returns the start of a command line that addresses the same group.

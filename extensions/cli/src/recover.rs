@@ -3,8 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use quorate::NodeId;
-use quorate::offline::{DatabaseCopy, Survivor};
+use quorate::offline::{DatabaseCopy, OfflineError, Survivor};
+use quorate::storage::StorageError;
+use quorate::{NodeId, StartError};
 use serde_json::{Value, json};
 
 use crate::failure::Failure;
@@ -41,7 +42,7 @@ pub(crate) struct Settings {
 /// Prints what the survivor holds and what may be lost. Creates the new member's directory if the operator has accepted the loss.
 pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Failure> {
     new_member::check_no_group(options)?;
-    let survivor = Survivor::open(&settings.directory).await.map_err(|error| error.to_string())?;
+    let survivor = Survivor::open(&settings.directory).await.map_err(|error| describe_error(&error))?;
     check_cluster(&survivor, options)?;
     let (mut json, description) = (describe(&survivor), printable_lines(&survivor.to_string()));
     let (Some(into), Some(accepted)) = (&settings.new.into, &settings.accept_loss_of) else {
@@ -96,6 +97,21 @@ impl Settings {
             ));
         }
         Ok((log, state))
+    }
+}
+
+/// Formats the error of opening a survivor. A host with several groups has other remedies than a single node.
+fn describe_error(error: &OfflineError) -> String {
+    match error {
+        OfflineError::Log(StartError::Storage(StorageError::Foreign { path, field: "a host", .. })) => {
+            format!(
+                "{} belongs to a host with several groups, and this command recovers only a single node. For partitions, start the surviving \
+             hosts, and run `quorate partitions recover --lost HOSTS`. For another group, start this host, run \
+             `quorate --group NUMBER backup --local FILE`, and restore that backup",
+                path.display()
+            )
+        }
+        other => other.to_string(),
     }
 }
 

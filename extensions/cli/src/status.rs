@@ -28,7 +28,12 @@ pub(crate) fn show(survey: &ClusterSurvey, options: &Options) -> Result<bool, St
     else {
         return Err(errors.join("\n"));
     };
-    let problems = Problem::all(health, readiness, Some(&options.program()));
+    let is_partitioned = survey.is_partitioned == Some(true);
+    let problems = if is_partitioned {
+        Problem::all_of_partitions(health, readiness)
+    } else {
+        Problem::all(health, readiness, Some(&options.program()))
+    };
     if !options.json {
         let mut text = options.text_in_group(&describe(health, observer, &problems));
         if !errors.is_empty() {
@@ -37,8 +42,15 @@ pub(crate) fn show(survey: &ClusterSurvey, options: &Options) -> Result<bool, St
         errors.iter().for_each(|line| text.extend([printable(line).as_str(), "\n"]));
         print(&text)?;
     }
-    let subject = options.group.map_or_else(|| "the cluster".to_owned(), |group| format!("group {group}"));
-    readiness.as_ref().map_err(|reason| format!("{subject} does not serve: {reason}"))?;
+    readiness.as_ref().map_err(|reason| match options.group {
+        // The reason would include the remedy for a single group.
+        None | Some(0) if is_partitioned => {
+            "the map does not serve; partitions that have a quorum still serve, and `quorate partitions` shows them".to_owned()
+        }
+        Some(group) if is_partitioned => format!("group {group} does not serve"),
+        Some(group) => format!("group {group} does not serve: {reason}"),
+        None => format!("the cluster does not serve: {reason}"),
+    })?;
     Ok(problems.is_empty() && errors.is_empty())
 }
 
@@ -51,8 +63,12 @@ fn to_json(survey: &ClusterSurvey, options: &Options) -> serde_json::Value {
         if health.cluster.is_empty() {
             health.cluster.clone_from(&options.cluster);
         }
-        Report::from_health(&health, &node.status, node.readiness.clone(), &config)
-            .with_leader_placement(node.placement)
+        let new = if survey.is_partitioned == Some(true) {
+            Report::from_health_of_partitions
+        } else {
+            Report::from_health
+        };
+        new(&health, &node.status, node.readiness.clone(), &config).with_leader_placement(node.placement)
     };
     let endpoints = survey.endpoints.iter().map(|(endpoint, state)| match state {
         Ok(node) => serde_json::json!({ "endpoint": endpoint, "status": report(node) }),
@@ -129,7 +145,7 @@ fn member_table(health: &Health, status: &Status) -> String {
         let has = |kind| health.problems.iter().any(|it| it.kind == kind && it.node == Some(checked.node));
         let role = match checked.contact {
             _ if has(ProblemKind::Stopped) => "stopped",
-            Contact::Silent if has(ProblemKind::MemberUnreachable) => "out of reach",
+            Contact::Silent if has(ProblemKind::MemberUnreachable) => "unreachable",
             Contact::Silent => "no response",
             _ => member.role,
         };

@@ -6,11 +6,15 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures::future::{join, join_all};
 use quorate::admin::AdminClient;
+use quorate::client::ClientCredentials;
 use quorate::health::{Health, MemberHealth};
 use quorate::machine::LogTime;
 use quorate::runtime::PlacementStatus;
 use quorate::{Error, Index, NodeId, Status};
+use quorate_partitions::{Map, PartitionsAdmin};
 use tokio::time::{sleep, timeout};
+
+use crate::options::Options;
 
 /// Timeout of the linearizable read. A node that exceeds it counts as not ready.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
@@ -38,11 +42,32 @@ pub(crate) struct ClusterSurvey {
     pub(crate) found: Vec<NodeState>,
     /// The combined health. `None` if no node responded.
     pub(crate) health: Option<Health>,
+    /// Whether the surveyed group is the map of partitions, or a partition. `None` if the endpoints have failed to say that.
+    pub(crate) is_partitioned: Option<bool>,
 }
 
 impl ClusterSurvey {
-    /// Surveys the cluster of `endpoints`. `connect` returns a client for an address.
-    pub(crate) async fn run(endpoints: &[&str], connect: impl Fn(&[&str]) -> AdminClient) -> Self {
+    /// Surveys the group that `options` name, on `endpoints`.
+    pub(crate) async fn run(endpoints: &[&str], options: &Options, credentials: &ClientCredentials) -> Self {
+        let mut survey = Self::ask_nodes(endpoints, |endpoints| options.admin(endpoints, credentials)).await;
+        if options.group.is_none_or(|group| group == 0 || group >= Map::FIRST_GROUP.0) {
+            // A release without health checks reports no version, and does not list its extensions.
+            let is_current = |node: &NodeState| {
+                node.health.member(node.status.node).and_then(|it| it.report()?.version.as_ref()).is_some()
+            };
+            let asked = survey.endpoints.iter().filter(|(_, state)| state.as_ref().is_ok_and(is_current));
+            let asked: Vec<&String> = asked.map(|(endpoint, _)| endpoint).collect();
+            if !asked.is_empty() {
+                let admin = PartitionsAdmin::remote(&options.cluster, asked, credentials.clone());
+                survey.is_partitioned =
+                    timeout(MEMBER_TIMEOUT, admin.is_partitioned()).await.ok().and_then(Result::ok);
+            }
+        }
+        survey
+    }
+
+    /// Asks `endpoints`, and then the members that they do not reach. `connect` returns a client for an address.
+    async fn ask_nodes(endpoints: &[&str], connect: impl Fn(&[&str]) -> AdminClient) -> Self {
         let clients: Vec<AdminClient> = endpoints.iter().map(|endpoint| connect(&[endpoint])).collect();
         let statuses = join_all(clients.iter().map(status)).await;
         let committed = statuses.iter().flatten().map(|status| status.commit).max().unwrap_or_default();
@@ -51,7 +76,12 @@ impl ClusterSurvey {
             query(client, committed).await
         });
         let endpoints = endpoints.iter().map(|endpoint| (*endpoint).to_owned()).zip(join_all(states).await);
-        let mut survey = Self { endpoints: endpoints.collect(), found: Vec::new(), health: None };
+        let mut survey = Self {
+            endpoints: endpoints.collect(),
+            found: Vec::new(),
+            health: None,
+            is_partitioned: Some(false),
+        };
         let mut asked = BTreeSet::new();
         loop {
             survey.health = Health::merge(survey.nodes().map(|node| node.health.clone()));

@@ -10,17 +10,17 @@ pub(crate) fn resolve(file: &Path, overwrite: bool) -> Result<PathBuf, String> {
     let path = file.display();
     match file.canonicalize() {
         Ok(destination) if !destination.is_file() => {
-            Err(format!("{path} is there already, and no regular file; name another file"))
+            Err(format!("{path} exists, and is not a regular file; name another file"))
         }
         Ok(_) if !overwrite => {
-            Err(format!("{path} is there already; name another file, or replace it with --overwrite"))
+            Err(format!("{path} exists already; name another file, or replace it with --overwrite"))
         }
         Ok(destination) => Ok(destination),
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             Err(format!("{path} cannot be examined: {error}"))
         }
         Err(_) if file.is_symlink() => {
-            Err(format!("{path} is a link to a file that is not there; name that file"))
+            Err(format!("{path} is a link to a file that does not exist; name that file"))
         }
         Err(_) => Ok(file.to_owned()),
     }

@@ -4,10 +4,11 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use quorate::NodeId;
-use quorate::admin::AdminClient;
+use quorate::client::ClientCredentials;
 use quorate::health::{Health, ProblemKind};
 use quorate_partitions::{PartitionsAdmin, Report};
 use serde_json::json;
+use status_page::Problem;
 use tokio::time::sleep;
 
 use crate::options::{Options, node_id};
@@ -32,25 +33,26 @@ pub(crate) struct Settings {
 /// Checks the cluster until the condition holds. Prints the reason for waiting to standard error whenever its kind changes.
 pub(crate) async fn run(
     endpoints: &[&str],
-    connect: impl Fn(&[&str]) -> AdminClient,
-    partitions: &PartitionsAdmin,
+    credentials: &ClientCredentials,
     settings: &Settings,
     options: &Options,
 ) -> Result<(), String> {
     let (start, mut shown, mut report) = (Instant::now(), None, None);
+    let partitions =
+        PartitionsAdmin::remote(&options.cluster, endpoints.iter().copied(), credentials.clone());
     loop {
-        let survey = ClusterSurvey::run(endpoints, &connect).await;
+        let survey = ClusterSurvey::run(endpoints, options, credentials).await;
         let obstacle = match obstacle(&survey, settings.id)? {
-            None if may_have_partitions(&survey, options) => {
-                partition_obstacle(partitions, settings.id, &mut report).await
+            None if survey.is_partitioned == Some(true) && options.group.is_none_or(|group| group == 0) => {
+                partition_obstacle(&partitions, settings.id, &mut report).await
             }
             obstacle => obstacle,
         };
         let Some(obstacle) = obstacle else { break };
         let problems = survey.health.iter().flat_map(|health| &health.problems);
-        let reason = problems
-            .clone()
-            .fold(obstacle, |reason, problem| format!("{reason}\n  {}", printable(&problem.cause)));
+        let reason = describe_problems(&survey)
+            .iter()
+            .fold(obstacle, |reason, problem| format!("{reason}\n  {}", printable(problem)));
         if start.elapsed() >= settings.timeout {
             return Err(format!("timed out: {reason}"));
         }
@@ -79,6 +81,9 @@ fn obstacle(survey: &ClusterSurvey, node: Option<NodeId>) -> Result<Option<Strin
     if readiness.is_err() {
         return Ok(Some("the cluster does not serve".to_owned()));
     }
+    if survey.is_partitioned.is_none() {
+        return Ok(Some("no endpoint has said whether it serves partitions".to_owned()));
+    }
     Ok(match node {
         None => (!health.problems.is_empty()).then(|| "the cluster has problems".to_owned()),
         Some(node) if health.member(node).is_none() => {
@@ -95,13 +100,14 @@ fn obstacle(survey: &ClusterSurvey, node: Option<NodeId>) -> Result<Option<Strin
     })
 }
 
-/// Returns true if the command addresses group 0, and an endpoint runs a release that can report on partitions.
-fn may_have_partitions(survey: &ClusterSurvey, options: &Options) -> bool {
-    let mut nodes = survey.endpoints.iter().filter_map(|(_, state)| state.as_ref().ok());
-    options.group.is_none_or(|group| group == 0)
-        && nodes.any(|node| {
-            node.health.member(node.status.node).and_then(|it| it.report()?.version.as_ref()).is_some()
-        })
+/// Returns a line for each problem. A cause may include a remedy for a single group, which does not apply to partitions.
+fn describe_problems(survey: &ClusterSurvey) -> Vec<String> {
+    let Some(health) = &survey.health else { return Vec::new() };
+    if survey.is_partitioned == Some(true) {
+        Problem::all_of_partitions(health, &Ok(Duration::ZERO)).into_iter().map(|it| it.text).collect()
+    } else {
+        health.problems.iter().map(|problem| problem.cause.clone()).collect()
+    }
 }
 
 /// Returns the reason to keep waiting for the partitions. The problems of a health check may be some seconds old, so this asks all hosts.
@@ -111,8 +117,8 @@ async fn partition_obstacle(
     host: Option<NodeId>,
     earlier: &mut Option<Report>,
 ) -> Option<String> {
-    let report = match partitions.report_if_partitioned().await {
-        Ok(report) => report?,
+    let report = match partitions.report().await {
+        Ok(report) => report,
         Err(error) => return Some(printable(&format!("the partitions cannot be checked: {error}"))),
     };
     let baseline = earlier.as_ref().unwrap_or(&report);

@@ -51,7 +51,8 @@ impl<S: Partition> Router<S> {
             } else {
                 unless(self.wait_until_unreachable(host, group), call).await
             };
-            match outcome.unwrap_or_else(|| Err(Error::unavailable(format!("host {host} does not answer")))) {
+            match outcome.unwrap_or_else(|| Err(Error::unavailable(format!("host {host} does not respond"))))
+            {
                 Err(unavailable @ Error::Unavailable { .. }) => error = unavailable,
                 outcome => return outcome.map(|output| (host, output)),
             }

@@ -18,6 +18,7 @@ use crate::map::layout::{Layout, Scheme};
 use crate::map::machine::{LatestMap, MapMachine};
 use crate::map::zones::Zones;
 use crate::map_manager::MapManager;
+use crate::map_replica::MapReplica;
 use crate::partition::Partition;
 use crate::planner::driver;
 use crate::reconciler::Reconciler;
@@ -191,7 +192,7 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
             id,
             clock,
             config,
-            map_replica: RwLock::new(map_replica),
+            map_replica: RwLock::new(MapReplica::new(map_replica)),
             latest,
             rpc,
             statistics,
@@ -243,8 +244,7 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
             return Ok(None);
         }
         if !self.hosts.contains(&self.host.id()) {
-            let problem =
-                "must name the first hosts, this one included; one that is added later starts with `join()`";
+            let problem = "must name the initial hosts, including this host; a host that is added later starts with `join()`";
             return Err(OptionError::new("hosts", problem));
         }
         let scheme =

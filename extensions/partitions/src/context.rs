@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 
-use consensus_api::{Clock, GroupId, Index, NodeId, Time};
+use consensus_api::{Clock, ClusterId, GroupId, Index, NodeId, Time};
 use futures::future::join_all;
 use node::Node;
 
@@ -16,6 +16,7 @@ use crate::image::Exports;
 use crate::map::Map;
 use crate::map::change::Change;
 use crate::map::machine::{LatestMap, MapMachine};
+use crate::map_replica::MapReplica;
 use crate::partition::Partition;
 use crate::rpc::Rpc;
 use crate::rpc::message::Presence;
@@ -32,7 +33,7 @@ pub(crate) struct HostContext<S: Partition> {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) config: PartitionsConfig,
     /// This host's replica of group 0. A recovery of the map replaces it.
-    pub(crate) map_replica: RwLock<Node<MapMachine>>,
+    pub(crate) map_replica: RwLock<MapReplica>,
     pub(crate) latest: Arc<LatestMap>,
     pub(crate) rpc: Rpc,
     pub(crate) statistics: Statistics,
@@ -187,11 +188,16 @@ impl<S: Partition> HostContext<S> {
 impl<S: Partition> HostContext<S> {
     /// Returns this host's replica of group 0. Do not keep it, because a recovery of the map replaces it.
     pub(crate) fn map_replica(&self) -> Node<MapMachine> {
-        self.map_replica.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.map_replica.read().unwrap_or_else(PoisonError::into_inner).node().clone()
     }
 
-    pub(crate) fn set_map_replica(&self, replica: Node<MapMachine>) {
-        *self.map_replica.write().unwrap_or_else(PoisonError::into_inner) = replica;
+    pub(crate) fn map_replica_mut(&self) -> RwLockWriteGuard<'_, MapReplica> {
+        self.map_replica.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns true if the cluster had the ID `id` before a recovery of the map that this process has taken part in.
+    pub(crate) fn had_cluster_id(&self, id: ClusterId) -> bool {
+        self.map_replica.read().unwrap_or_else(PoisonError::into_inner).had_cluster_id(id)
     }
 
     pub(crate) fn replica(&self, group: GroupId) -> Option<Node<Shard<S>>> {

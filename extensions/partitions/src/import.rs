@@ -21,6 +21,9 @@ use crate::shard::import::ImportStep;
 use crate::shard::transfer::{Progress, Step};
 use crate::span::Span;
 
+/// The response of a partition that serves the image of an import.
+const OPENED: Progress = Progress::Import(ImportStage::Opened);
+
 /// Fences the empty partition `span`. If the partition has already begun this import, only returns its stage.
 pub(crate) async fn begin<S: Partition>(
     router: &Router<S>,
@@ -67,14 +70,16 @@ pub(crate) async fn load<S: Partition>(router: &Router<S>, id: u64, image: &Imag
     send(router, id, &image.span, ImportStep::Load(image.clone())).await.map(drop)
 }
 
-/// Makes the partition serve the loaded image.
-pub(crate) async fn open<S: Partition>(router: &Router<S>, id: u64, span: &Span) -> Result<(), Error> {
-    send(router, id, span, ImportStep::Open).await.map(drop)
+/// Makes the partition serve the loaded image. Returns false if the partition serves without this import: the import was aborted, or the
+/// partition is the upper half of a later split.
+pub(crate) async fn open<S: Partition>(router: &Router<S>, id: u64, span: &Span) -> Result<bool, Error> {
+    Ok(send(router, id, span, ImportStep::Open).await? == OPENED)
 }
 
-/// Makes the partition empty, and lets it serve again. Does nothing if the partition has not begun this import. Refused after [`open`].
-pub(crate) async fn abort<S: Partition>(router: &Router<S>, id: u64, span: &Span) -> Result<(), Error> {
-    send(router, id, span, ImportStep::Abort).await.map(drop)
+/// Makes the partition empty, and lets it serve again. Does nothing if the partition has not begun this import. Does nothing after
+/// [`open`] either, and returns true only in that case.
+pub(crate) async fn abort<S: Partition>(router: &Router<S>, id: u64, span: &Span) -> Result<bool, Error> {
+    Ok(send(router, id, span, ImportStep::Abort).await? == OPENED)
 }
 
 async fn send<S: Partition>(

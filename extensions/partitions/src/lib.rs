@@ -48,6 +48,7 @@ mod import;
 mod key;
 mod map;
 mod map_manager;
+mod map_replica;
 mod mutation;
 mod partition;
 mod planner;
@@ -58,6 +59,7 @@ mod replica_manager;
 mod report;
 mod router;
 mod rpc;
+mod scan;
 mod server;
 mod shard;
 mod span;
@@ -100,8 +102,3 @@ pub use statistics::PlannerReport;
 #[doc = include_str!("../../../docs/partitions-recovery.md")]
 #[doc = include_str!("../../../docs/partitions.md")]
 mod pages {}
-
-/// Tests the examples of this crate's page in the manual.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/partitions.md")]
-struct Manual;

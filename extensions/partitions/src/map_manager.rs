@@ -103,7 +103,8 @@ impl<D: 'static, E: Choice + 'static> MapManager<D, E> {
             // An interrupted recovery may have left a log.
             self.host.remove(log_of(generation)).await.map_err(|error| error.to_string())?;
         }
-        context.set_map_replica(self.start(generation, first_map).map_err(|error| error.to_string())?);
+        let new = self.start(generation, first_map).map_err(|error| error.to_string())?;
+        context.map_replica_mut().replace(new);
         Ok(())
     }
 

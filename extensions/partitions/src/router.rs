@@ -13,7 +13,6 @@ use futures::future::join;
 
 use crate::context::HostContext;
 use crate::error::Error;
-use crate::key::KeyRange;
 use crate::map::Map;
 use crate::map::placement::{Placement, Stage};
 use crate::mutation::mutated;
@@ -23,7 +22,6 @@ use crate::shard::once::{Once, RequestId};
 use crate::shard::request::{OnceCommand, ShardCommand, once_bytes, step_bytes};
 use crate::shard::request::{Reply, Request};
 use crate::shard::transfer::{Progress, Step};
-use crate::span::Span;
 use crate::timer::{sleep, unless};
 
 /// The first backoff between 2 attempts. It doubles, up to a quarter of `probe_timeout`.
@@ -192,13 +190,16 @@ impl<S: Partition> Router<S> {
         } else {
             let call = rpc.call(host, Kind::Query(group), bytes.clone(), deadline);
             let response = unless(self.wait_until_unreachable(host, group), call).await;
-            response.unwrap_or_else(|| Err(Error::unavailable(format!("host {host} no longer answers"))))?
+            response.unwrap_or_else(|| Err(Error::unavailable(format!("host {host} no longer responds"))))?
         };
         if let Some(leader) = response.leader {
             self.leaders().insert(group, leader);
         }
         Reply::decode(response.outcome?).map_err(|error| {
-            Error::undeliverable(R::IS_COMMAND, format!("the answer of host {host} does not decode: {error}"))
+            Error::undeliverable(
+                R::IS_COMMAND,
+                format!("the response of host {host} does not decode: {error}"),
+            )
         })
     }
 
@@ -237,41 +238,6 @@ impl<S: Partition> Router<S> {
 
     fn leaders(&self) -> MutexGuard<'_, BTreeMap<GroupId, NodeId>> {
         self.leaders.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// The position of a scan. The map may change between its steps, and the scan neither skips nor repeats a key.
-pub(crate) struct ScanCursor {
-    /// The keys that are left; `None` once the scan is complete.
-    rest: Option<KeyRange>,
-    /// The next slot, with hash partitions.
-    slot: usize,
-}
-
-impl ScanCursor {
-    pub(crate) fn new(range: KeyRange) -> Self {
-        Self { rest: Some(range).filter(|range| !range.is_empty()), slot: 0 }
-    }
-
-    pub(crate) const fn is_done(&self) -> bool {
-        self.rest.is_none()
-    }
-
-    /// Returns the span to query next: the part of the remaining range that is in a single partition, or the next slot.
-    pub(crate) fn next_span(&self, map: &Map) -> Option<Span> {
-        let rest = self.rest.as_ref()?;
-        match &map.partition_of(rest.start.as_ref())?.span {
-            Span::Range(range) => Some(Span::Range(range.intersection(rest))),
-            Span::Slot { .. } => map.partitions().get(self.slot).map(|partition| partition.span.clone()),
-        }
-    }
-
-    /// Moves past `span`, which [`next_span`](Self::next_span) has returned.
-    pub(crate) fn advance(&mut self, span: &Span) {
-        let Span::Range(done) = span else { return self.slot += 1 };
-        let rest =
-            self.rest.take().zip(done.end.clone()).map(|(rest, start)| KeyRange { start, end: rest.end });
-        self.rest = rest.filter(|rest| !rest.is_empty());
     }
 }
 

@@ -205,7 +205,7 @@ impl<S: Partition> Server<S> {
         };
         let (bytes, bytes_max) = (frame.len(), self.context.rpc.frame_bytes_max());
         if bytes > bytes_max {
-            let reason = format!("the answer takes {bytes} bytes, and the frame size limit is {bytes_max}");
+            let reason = format!("the response takes {bytes} bytes, and the frame size limit is {bytes_max}");
             frame = frame_of(Err(Error::undeliverable(kind.is_command(), reason)), Bytes::new());
         }
         if kind.is_command() {

@@ -30,6 +30,7 @@ mod config;
 mod members;
 mod metrics;
 mod page_tls;
+mod partition_remedies;
 #[cfg(feature = "partitions")]
 mod partitions;
 mod password;
@@ -51,3 +52,8 @@ pub use password::PagePassword;
 pub use problems::{Problem, Remedy, Severity, problems};
 pub use report::Report;
 pub use server::StatusPage;
+
+/// Runs the examples of the README as doctests.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

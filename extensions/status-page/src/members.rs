@@ -69,6 +69,8 @@ impl Member {
     pub fn with_health(id: NodeId, status: &Status, health: &Health) -> Self {
         let mut member = Self::new(id, status);
         let Some(checked) = health.member(id) else { return member };
+        // The status may lack the node's own address.
+        member.address = member.address.or_else(|| checked.address.clone());
         member.zone.clone_from(&checked.zone);
         let Some(report) = checked.report() else { return member };
         member.responds = true;

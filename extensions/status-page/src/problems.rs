@@ -8,6 +8,8 @@ use consensus_api::{Index, LogTime, NodeId, Role};
 use node::{Health, MemberHealth, Status, sentence};
 use serde::Serialize;
 
+use crate::partition_remedies::{self, Advice};
+
 /// A problem of a member or its cluster.
 #[derive(Clone, PartialEq, Eq, Serialize, Debug)]
 #[non_exhaustive]
@@ -44,13 +46,30 @@ impl Problem {
         readiness: &Result<Duration, String>,
         admin_command: Option<&str>,
     ) -> Vec<Self> {
-        let convert = |problem: &node::Problem| Self {
-            kind: problem.kind,
-            severity: problem.severity,
-            node: problem.node.map(|node| node.to_string()),
-            since_ms: problem.since.0,
-            text: problem.to_string(),
-            remedies: remedies(problem, health, admin_command),
+        Self::with_advice(health, readiness, |it| (it.to_string(), commands(it, health, admin_command)))
+    }
+
+    /// Returns the problems like [`all`](Self::all), for the group of a map of partitions or of a partition. The remedies are commands of
+    /// `quorate partitions`, because these groups refuse direct membership changes.
+    pub fn all_of_partitions(health: &Health, readiness: &Result<Duration, String>) -> Vec<Self> {
+        Self::with_advice(health, readiness, |problem| partition_remedies::advice(problem, health))
+    }
+
+    fn with_advice(
+        health: &Health,
+        readiness: &Result<Duration, String>,
+        advice: impl Fn(&node::Problem) -> Advice,
+    ) -> Vec<Self> {
+        let convert = |problem: &node::Problem| {
+            let (text, commands) = advice(problem);
+            Self {
+                kind: problem.kind,
+                severity: problem.severity,
+                node: problem.node.map(|node| node.to_string()),
+                since_ms: problem.since.0,
+                text,
+                remedies: commands.into_iter().map(|(when, command)| Remedy { when, command }).collect(),
+            }
         };
         let is_of_observer = |it: &&node::Problem| it.node.is_none_or(|node| node == health.observer);
         let is_explained =
@@ -87,22 +106,22 @@ pub(crate) fn health_in(status: &Status) -> Health {
     Health::from_status(status, committed, LogTime(now.as_millis() as u64))
 }
 
-fn remedies(problem: &node::Problem, health: &Health, admin_command: Option<&str>) -> Vec<Remedy> {
+/// Returns the commands that fix a problem of a single group, each with the condition under which it applies.
+fn commands(
+    problem: &node::Problem,
+    health: &Health,
+    admin_command: Option<&str>,
+) -> Vec<(&'static str, String)> {
     // Only a leader can move or remove a member.
     let mut reports = health.members.iter().filter_map(MemberHealth::report);
     let has_leader = reports.any(|report| report.has_leader() && report.role != Role::Peer);
     let is_absent = |node: &NodeId| health.member(*node).is_some_and(|member| member.report().is_none());
     let Some(node) = problem.node.filter(|node| has_leader && is_absent(node)) else { return Vec::new() };
-    // The group of a map refuses direct membership changes. The problems of its partitions name the remedy.
-    if health.problems.iter().any(|it| it.kind.is_cluster_wide()) {
-        return Vec::new();
-    }
     let (address, remove) = match admin_command {
         Some(admin) => (format!("{admin} address {node} HOST:PORT"), format!("{admin} remove {node}")),
         None => (format!("node.set_address({node}, \"HOST:PORT\")"), format!("node.remove({node})")),
     };
-    let address = Remedy { when: "It runs at another address", command: address };
-    let remove = Remedy { when: "It is permanently lost", command: remove };
+    let (address, remove) = (("It runs at another address", address), ("It is permanently lost", remove));
     match problem.kind {
         ProblemKind::MemberUnreachable => vec![address, remove],
         ProblemKind::StoreRefused => vec![remove],

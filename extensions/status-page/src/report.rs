@@ -69,6 +69,27 @@ impl Report {
         config: &StatusPageConfig,
     ) -> Self {
         let problems = Problem::all(health, &readiness, config.admin_command.as_deref());
+        Self::with_problems(health, status, readiness, config, problems)
+    }
+
+    /// Creates the report like [`from_health`](Self::from_health), with the remedies of [`Problem::all_of_partitions`].
+    pub fn from_health_of_partitions(
+        health: &Health,
+        status: &Status,
+        readiness: Result<Duration, String>,
+        config: &StatusPageConfig,
+    ) -> Self {
+        let problems = Problem::all_of_partitions(health, &readiness);
+        Self::with_problems(health, status, readiness, config, problems)
+    }
+
+    fn with_problems(
+        health: &Health,
+        status: &Status,
+        readiness: Result<Duration, String>,
+        config: &StatusPageConfig,
+        problems: Vec<Problem>,
+    ) -> Self {
         let state = match &readiness {
             _ if status.stopped.is_some() => State::Stopped,
             Err(_) => State::Unavailable,

@@ -22,7 +22,7 @@ use crate::source::{PartitionsSource, PartitionsState, StatusSource};
 pub(crate) const PAGE: &str = include_str!("page.html");
 
 /// The page's Content Security Policy, which allows only the inline style sheet and script, by SHA-256. A test verifies the hashes.
-pub(crate) const PAGE_POLICY: &str = "default-src 'none'; style-src 'sha256-C2yh41VrAnnGvAUO3AoLo/veNav5Drk5NmQKrh8dKYg='; script-src 'sha256-ULCfjHtRYBv3ExF4ZMrh2ejw2H40BBn0wouWrdggym0='; connect-src 'self'; img-src data:; \
+pub(crate) const PAGE_POLICY: &str = "default-src 'none'; style-src 'sha256-C2yh41VrAnnGvAUO3AoLo/veNav5Drk5NmQKrh8dKYg='; script-src 'sha256-KWXZocWA/+1l0Awe20jeQXzQywDD8Po7Eu+5VVfF5hM='; connect-src 'self'; img-src data:; \
      base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 const DATA_POLICY: &str = "default-src 'none'; frame-ancestors 'none'";
 
@@ -103,7 +103,12 @@ impl Responder {
             }
             "/status.json" => {
                 let (health, readiness) = tokio::join!(self.health(), self.readiness());
-                let report = Report::from_health(&health, &self.source.status(), readiness, &self.config)
+                let new = if self.partitions.is_some() {
+                    Report::from_health_of_partitions
+                } else {
+                    Report::from_health
+                };
+                let report = new(&health, &self.source.status(), readiness, &self.config)
                     .with_leader_placement(self.source.leader_placement())
                     .with_partitions(self.partitions.is_some());
                 match serde_json::to_vec(&report) {

@@ -129,7 +129,7 @@ async fn restore_hung_node_times_out() {
     for (is_ready, frames, text) in [
         (false, 0, "it has sent nothing for 30 s"),
         (true, 1, "lacks a part of the backup: it hangs"),
-        (true, 2, "was sent the whole backup, and has been silent for 30 s"),
+        (true, 2, "was sent the whole backup, and has not responded for 30 s"),
     ] {
         let freezing = async {
             let mut stream = accept_call(&node).await;

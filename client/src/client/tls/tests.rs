@@ -83,7 +83,9 @@ async fn member_certificate_must_name_dialled_host() {
         run_handshake(&access, client_tls(&Authority::default())).await,
         "another authority has signed its certificate",
     );
-    assert!(client_tls(&cluster_ca).server_name("a b").unwrap_err().to_string().contains("is no host name"));
+    assert!(
+        client_tls(&cluster_ca).server_name("a b").unwrap_err().to_string().contains("is not a host name")
+    );
 }
 
 #[tokio::test]
@@ -133,7 +135,7 @@ async fn certificates_and_secrets_grant_permissions() {
     assert_eq!(run_handshake(&access, both(&operators)).await, granted(Permission::Administer));
     let with_secret = |byte| ClientCredentials::from(client_tls(&cluster_ca)).secret(secret(byte));
     assert_eq!(run_handshake(&access, with_secret(1)).await, granted(Permission::Write));
-    assert_refused(run_handshake(&access, with_secret(2)).await, "secret is none that this member knows");
+    assert_refused(run_handshake(&access, with_secret(2)).await, "does not accept the client's secret");
 }
 
 #[tokio::test]

@@ -16,6 +16,8 @@ use crate::print;
 
 /// Interval between the maps that `wait` reads.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Maximum number of moves in the text of a plan. The JSON has all moves.
+const MOVES_SHOWN_MAX: usize = 50;
 const RUN_PLAN: &str = "`quorate partitions plan --run`";
 
 pub(super) async fn split(cluster: &Cluster<'_>, at: Key) -> Result<(), Failure> {
@@ -67,7 +69,7 @@ pub(super) async fn replace_host(
 pub(super) async fn plan(cluster: &Cluster<'_>, should_run: bool) -> Result<(), Failure> {
     let (plan, is_json) = (cluster.admin.plan().await?, cluster.options.json);
     if !is_json {
-        print(&printable_lines(&plan.to_string()))?;
+        print(&printable_lines(&format!("{plan:.MOVES_SHOWN_MAX$}")))?;
     }
     let has_moves = !plan.moves().is_empty();
     if should_run && has_moves {

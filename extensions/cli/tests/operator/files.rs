@@ -26,10 +26,10 @@ async fn backup_overwrite_replaces_only_regular_files() {
 
     let _socket = UnixListener::bind(path_of("socket")).unwrap();
     let (code, refused) = backup("socket").await;
-    assert!(code == 1 && refused.contains("no regular file"), "{refused}");
+    assert!(code == 1 && refused.contains("not a regular file"), "{refused}");
     symlink(path_of("nothing"), path_of("dangling")).unwrap();
     let (code, refused) = backup("dangling").await;
-    assert!(code == 1 && refused.contains("a link to a file that is not there"), "{refused}");
+    assert!(code == 1 && refused.contains("a link to a file that does not exist"), "{refused}");
 
     fs::create_dir(path_of("disk")).unwrap();
     fs::write(path_of("disk").join("file"), "an old backup").unwrap();
@@ -108,7 +108,7 @@ async fn restore_sends_nothing_until_all_nodes_wait() {
     let restoring = tokio::spawn(accept_backup(first));
     let (code, output) = quorate(&format!("{address},{running}"), &format!("restore {file}")).await;
     let next = format!(
-        "these nodes run already: {running}. If they have begun with this backup, continue with the others: quorate restore {file} --endpoint {address}."
+        "these nodes run already: {running}. If they have restored this backup, continue with the others: quorate restore {file} --endpoint {address}."
     );
     assert!(code == 1 && output.contains(&next), "{output}");
     let (code, output) = quorate(&format!("{address},{CLOSED_PORT}"), &format!("restore {file}")).await;
@@ -124,7 +124,7 @@ async fn restore_sends_nothing_until_all_nodes_wait() {
     };
     let restore = format!("restore {file}");
     let ((code, output), ()) = tokio::join!(quorate(&endpoints, &restore), starting);
-    assert!(code == 0 && output.matches("has begun with the backup").count() == 2, "{output}");
+    assert!(code == 0 && output.matches("has restored the backup").count() == 2, "{output}");
     restoring.await.unwrap();
 
     // The error for a rejecting node also reports that another node has restored.

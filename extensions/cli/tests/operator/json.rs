@@ -88,7 +88,10 @@ async fn json_error_of_restore_reports_whether_it_may_have_happened() {
     assert_eq!(json_error(&refusing, &restore, "this is no backup").await, (1, false));
 
     tokio::spawn(accept_backup(agrees));
-    assert_eq!(json_error(&format!("{agreeing},{refusing}"), &restore, "These have begun").await, (1, true));
+    assert_eq!(
+        json_error(&format!("{agreeing},{refusing}"), &restore, "These nodes have restored").await,
+        (1, true)
+    );
 
     let upload_received = Notify::new();
     let receiving = dies.restore(async |mut backup: BackupUpload| {

@@ -140,7 +140,7 @@ async fn status_and_membership_commands_succeed() {
     assert!(
         code == 1
             && prompt.contains(
-                "2 of the 2 remaining voters are healthy: the next failure of one stops the cluster"
+                "2 of the 2 remaining voters are healthy: the next failure of a voter stops the cluster"
             ),
         "{prompt}"
     );
@@ -203,7 +203,7 @@ async fn backup_and_restore_bootstrap_new_cluster() {
         "{output}"
     );
     let (code, refused) = quorate(&address, &format!("backup {path}")).await;
-    assert!(code == 1 && refused.contains("is there already"), "{refused}");
+    assert!(code == 1 && refused.contains("exists already"), "{refused}");
     let (code, json) = quorate(&address, &format!("backup {path} --overwrite --json")).await;
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();
     assert!(code == 0 && json["cluster"] == "counters" && json["index"].as_u64() > Some(0), "{json}");
@@ -234,7 +234,7 @@ async fn backup_and_restore_bootstrap_new_cluster() {
     let restore = format!("restore {path}");
     let (state, (code, output)) = tokio::join!(restoring, quorate(&address, &restore));
     assert_eq!(state.0, 1);
-    assert!(code == 0 && output.contains("has begun with the backup"), "{output}");
+    assert!(code == 0 && output.contains("has restored the backup"), "{output}");
 
     let (code, output) = quorate("", &format!("log verify {}", data.display())).await;
     assert!(code == 0 && output.contains("clean: store"), "{output}");

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorate::client::{ClientAccess, Permission, Secret};
+use quorate::host::SharedFileLog;
 use quorate::local::{LocalNetwork, SharedMemoryLog};
 use quorate::{ApplyContext, ClientListener, Host, Queryable, Raft, StateMachine, snapshot_with_serde};
 use quorate_partitions::{Key, KeyRange, Partition, Partitions, PartitionsConfig, PlannerConfig};
@@ -308,6 +309,71 @@ async fn lost_hosts_are_problems_of_status_wait_and_metrics() {
     }
     hosts.network.heal();
     run_until(&endpoint, "wait --timeout 1", "No problems.").await;
+}
+
+/// Returns the commands that the JSON of a status suggests.
+fn remedies(status: &Value) -> Vec<String> {
+    let problems = status["problems"].as_array().unwrap().iter();
+    let remedies = problems.flat_map(|problem| problem["remedies"].as_array().unwrap());
+    remedies.map(|remedy| remedy["command"].as_str().unwrap().to_owned()).collect()
+}
+
+/// The map and the only partition are on hosts 1 to 3, so the loss of host 4 is no problem of a partition.
+#[tokio::test]
+async fn status_remedies_on_hosts_of_partitions_work() {
+    let mut hosts = Hosts::<Keys>::start(4, 1, &[]).await;
+    let (endpoint, joining) = (hosts.endpoint(), hosts.listeners[4].local_addr().to_string());
+    run_until(&joining, "status", "quorate partitions add-host 5 HOST:PORT").await;
+    run_until(&endpoint, "wait --timeout 1", "No problems.").await;
+    // The program would find an isolated host by its client port.
+    hosts.listeners.truncate(1);
+    hosts.network.isolate(4);
+    let (_, status) = run_until(&endpoint, "status --json", "replace-host 4").await;
+    let commands = remedies(&serde_json::from_str::<Value>(&status).unwrap()[0]["status"]);
+    assert!(commands.iter().all(|command| command.starts_with("quorate partitions ")), "{commands:?}");
+    for command in commands.iter().find(|command| command.contains("drain")).unwrap().split(" && ") {
+        let (code, output) = quorate(&endpoint, command.strip_prefix("quorate ").unwrap()).await;
+        assert_eq!(code, 0, "{command}: {output}");
+    }
+    run_until(&endpoint, "wait --timeout 1", "No problems.").await;
+
+    [2, 3].into_iter().for_each(|host| hosts.network.isolate(host));
+    let recover = "quorate partitions recover --lost 2,3";
+    let (code, status) = run_until(&endpoint, "status", recover).await;
+    assert!(code == 1 && !status.contains("`quorate recover`"), "{status}");
+    let page =
+        StatusPageConfig::default().open_for_partitions("127.0.0.1:0", &hosts.partitions[0]).await.unwrap();
+    let json = get(page.local_addr(), "/status.json").await;
+    assert!(json.contains(recover), "{json}");
+
+    run_until(&endpoint, "partitions recover --lost 2,3 --yes", "The recovery is complete").await;
+    let (_, status) = quorate(&endpoint, "status").await;
+    assert!(!status.contains("without a quorum"), "{status}");
+}
+
+#[tokio::test]
+async fn plan_with_many_moves_prints_the_first_moves() {
+    let cuts: Vec<String> = (0..54).map(|number| format!("user/{number:02}")).collect();
+    let hosts = Hosts::<Keys>::start(1, 1, &cuts.iter().map(String::as_str).collect::<Vec<_>>()).await;
+    let endpoint = hosts.endpoint();
+    run_until(&endpoint, "partitions add-host 2 127.0.0.1:7002", "Host 2 belongs").await;
+    run_until(&endpoint, "partitions drain 1", "Host 1 is draining").await;
+    let (_, plan) = run_until(&endpoint, "partitions plan", "and 6 more moves").await;
+    assert_eq!(plan.matches("moves from host 1 to host 2").count(), 50, "{plan}");
+    assert_eq!(json_output(&endpoint, "partitions plan").await["moves"].as_array().unwrap().len(), 56);
+}
+
+#[tokio::test]
+async fn offline_recovery_of_a_host_names_recovery_of_partitions() {
+    let directory = tempfile::tempdir().unwrap();
+    let host = Host::builder("bank", 1).storage(SharedFileLog::open(directory.path()).unwrap());
+    let host = host.transport(LocalNetwork::new().transport(1)).engine::<Raft>().start().unwrap();
+    let partitions = Partitions::<Keys>::open(&host).hosts([1]).by_hash(1).start().unwrap();
+    partitions.ready().await.unwrap();
+    partitions.shutdown().await;
+    host.shutdown().await;
+    let recover = format!("recover {}", directory.path().display());
+    assert_eq!(json_error("", &recover, "`quorate partitions recover --lost HOSTS`").await, (1, false));
 }
 
 #[tokio::test]

@@ -162,7 +162,7 @@ fn runbook_under_load_loses_no_acknowledged_write() {
 
     deployment.kill(2, "-KILL");
     for output in [
-        &format!("{}  out of reach", deployment.address(2)),
+        &format!("{}  unreachable", deployment.address(2)),
         &format!("Node 2 does not answer at {}", deployment.address(2)),
         "It is permanently lost:      quorate remove 2\n",
     ] {

@@ -241,12 +241,12 @@ fn wrong_or_read_only_credential_is_refused_with_cause() {
         "may read, not administer; give it the secret in the member's --client-admin-secret-file";
     assert_refused(client, &read, &["snapshot"], needs_admin);
     for _ in 0..3 {
-        assert_refused(client, &secret("read", "new"), &["status"], "secret is none that this member knows");
+        assert_refused(client, &secret("read", "new"), &["status"], "does not accept the client's secret");
     }
     assert_refused(client, &read, &["--cluster", "a\nforged line", "status"], "it belongs to the cluster kv");
     assert_refused(peer, &read, &["status"], "give the address of the member's client port");
     machines.wait_for_log(0, "a client dialled the members' port");
     let log = machines.log(0);
-    assert_eq!(log.matches("secret is none that this member knows").count(), 1, "{log}");
+    assert_eq!(log.matches("does not accept the client's secret").count(), 1, "{log}");
     assert!(log.contains("forged line") && !log.contains("\nforged line"), "{log}");
 }

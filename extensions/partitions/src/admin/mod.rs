@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use node::Node;
 
 use self::protocol::{AdminRequest, Description};
-use self::remote::{NO_PARTITIONS, RemoteHosts};
+use self::remote::RemoteHosts;
 use crate::error::Error;
 use crate::handle::Partitions;
 use crate::key::Key;
@@ -26,17 +26,27 @@ use crate::{Plan, RecoveryPlan, Report};
 /// The way to a host that executes requests.
 trait Channel: Send + Sync {
     fn send(&self, request: AdminRequest) -> BoxFuture<'_, Result<Bytes, Error>>;
+
+    fn is_partitioned(&self) -> BoxFuture<'_, Result<bool, Error>>;
 }
 
 impl<S: Partition> Channel for Partitions<S> {
     fn send(&self, request: AdminRequest) -> BoxFuture<'_, Result<Bytes, Error>> {
         Box::pin(service::execute(self, request))
     }
+
+    fn is_partitioned(&self) -> BoxFuture<'_, Result<bool, Error>> {
+        Box::pin(async { Ok(true) })
+    }
 }
 
 impl Channel for RemoteHosts {
     fn send(&self, request: AdminRequest) -> BoxFuture<'_, Result<Bytes, Error>> {
         Box::pin(async move { self.call(&request).await })
+    }
+
+    fn is_partitioned(&self) -> BoxFuture<'_, Result<bool, Error>> {
+        Box::pin(self.serve_partitions())
     }
 }
 
@@ -81,12 +91,9 @@ impl PartitionsAdmin {
         self.call(AdminRequest::Report).await
     }
 
-    /// Returns the [`report`](Self::report), or `None` if the service at the addresses has no partitions.
-    pub async fn report_if_partitioned(&self) -> Result<Option<Report>, Error> {
-        match self.report().await {
-            Err(Error::Refused { reason }) if reason == NO_PARTITIONS => Ok(None),
-            report => report.map(Some),
-        }
+    /// Returns true if a service at the addresses has partitions. Every permission allows this call, and the call needs no leader.
+    pub async fn is_partitioned(&self) -> Result<bool, Error> {
+        self.channel.is_partitioned().await
     }
 
     /// Returns a map that includes every change made before this call. See [`Partitions::current_map`].

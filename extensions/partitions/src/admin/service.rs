@@ -80,22 +80,14 @@ pub(super) async fn execute<S: Partition>(
 
 async fn execute_import<S: Partition>(router: &Router<S>, id: u64, step: ImportStep) -> Result<Bytes, Error> {
     let is_open = |stage| stage == ImportStage::Opened;
-    let says = |error: &Error, causes: &[&str]| matches!(error, Error::Refused { reason } if causes.iter().any(|cause| reason.contains(cause)));
     match step {
         ImportStep::Begin(span) => encode(import::begin(router, id, &span).await.map(is_open)),
         ImportStep::Write { image, number, chunk } => {
             encode(import::write(router, id, &image, number, chunk).await)
         }
         ImportStep::Load(image) => encode(import::load(router, id, &image).await),
-        ImportStep::Open(span) => encode(match import::open(router, id, &span).await {
-            // The restore was aborted, or the partition is the upper half of a split after the restore.
-            Err(error) if says(&error, &["has not begun this import", "does not exist"]) => Ok(false),
-            opened => opened.map(|()| true),
-        }),
-        ImportStep::Abort(span) => encode(match import::abort(router, id, &span).await {
-            Err(error) if says(&error, &["already serves the import"]) => Ok(true),
-            aborted => aborted.map(|()| false),
-        }),
+        ImportStep::Open(span) => encode(import::open(router, id, &span).await),
+        ImportStep::Abort(span) => encode(import::abort(router, id, &span).await),
     }
 }
 

@@ -79,7 +79,7 @@ impl fmt::Display for Summary {
         writeln!(f, "backup of cluster {cluster}, taken at {}", Utc(self.taken_at))?;
         match self.keys {
             Some(keys) => writeln!(f, "a table, consistent at one timestamp; keys: {keys}")?,
-            None => writeln!(f, "partitions of {service}, each consistent by itself")?,
+            None => writeln!(f, "partitions of {service}, each consistent separately")?,
         }
         let (partitions, data) = (self.spans.len(), byte_size(self.data_bytes));
         write!(f, "partitions: {partitions}; data: {data}; checksum: {checksum:08x}")

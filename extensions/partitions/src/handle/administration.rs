@@ -138,7 +138,7 @@ impl<S: Partition> Partitions<S> {
             };
             if context.clock.now() >= deadline {
                 return Err(Error::unavailable(format!(
-                    "host {unreachable} does not answer, and a split needs all hosts of its range; start the host, or move its replica"
+                    "host {unreachable} does not respond, and a split needs all hosts of its range; start the host, or move its replica"
                 )));
             }
             sleep(&*context.clock, context.config.probe_timeout / 4).await;

@@ -17,7 +17,15 @@ impl<S: Partition> Partitions<S> {
     /// # Errors
     /// [`Error::Unavailable`] if this host has no map yet. [`Error::Stopped`] if it has stopped.
     pub async fn report(&self) -> Result<Report, Error> {
-        Ok(collect(&self.running.router, true).await?.1)
+        let (_, mut report) = collect(&self.running.router, true).await?;
+        // The map's membership may lack the address of an initial host, but each host knows its own address.
+        if let Some(own) =
+            report.hosts.iter_mut().find(|host| host.id == self.id() && host.address.is_empty())
+        {
+            let health = self.context().map_replica().health_report().await;
+            own.address = health.ok().and_then(|health| health.address).unwrap_or_default();
+        }
+        Ok(report)
     }
 
     /// Returns the rebalancing plan for the current map and a new [`report`](Self::report), without executing it. An unreachable host gets
@@ -58,7 +66,7 @@ impl<S: Partition> Partitions<S> {
             return Err(Error::refused(format!("there is no host {to}; choose a host of group {group}")));
         }
         if self.context().presence_at(to, group).await.is_none() {
-            return Err(Error::unavailable(format!("host {to} does not answer")));
+            return Err(Error::unavailable(format!("host {to} does not respond")));
         }
         transfer_leader(&self.running.router, group, to).await
     }

@@ -19,7 +19,8 @@ use crate::error::Error;
 use crate::key::KeyRange;
 use crate::map::Map;
 use crate::partition::Partition;
-use crate::router::{Router, ScanCursor, group_by_partition};
+use crate::router::{Router, group_by_partition};
+use crate::scan::scan;
 use crate::shard::request::{ShardCommand, ShardQuery, command_bytes, query_bytes};
 use crate::span::Span;
 
@@ -150,18 +151,11 @@ impl<S: Partition> Partitions<S> {
         range: KeyRange,
         mut query: impl FnMut(&Span) -> S::Query,
     ) -> Result<Vec<S::Answer>, Error> {
-        let (mut results, mut cursor) = (Vec::new(), ScanCursor::new(range));
-        while !cursor.is_done() {
-            let map = self.known_map().await?;
-            let Some(span) = cursor.next_span(&map) else { break };
-            match self.query_in(&span, query(&span)).await {
-                Ok(result) => results.push(result),
-                Err(Error::Apart) if self.map().epoch() > map.epoch() => continue,
-                Err(error) => return Err(error),
-            }
-            cursor.advance(&span);
-        }
-        Ok(results)
+        let query_in = |span| {
+            let query = query(&span);
+            async move { self.query_in(&span, query).await }
+        };
+        scan(range, || self.known_map(), query_in).await
     }
 
     /// Groups items by the partitions of their keys, in the order of each group's first item. The halves of a split in progress count as

@@ -52,7 +52,7 @@ impl<S: Partition> Partitions<S> {
         let (address, map) = (context.rpc.check_address(address.as_ref())?, self.current_map().await?);
         if old == new {
             return Err(Error::refused(format!(
-                "start host {old} on its empty disk; its groups add it again by themselves"
+                "start host {old} on its empty disk; its groups add it again automatically"
             )));
         }
         if !map.has_host(old) {

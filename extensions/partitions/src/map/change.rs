@@ -156,7 +156,7 @@ impl Map {
     fn allocate_group(&mut self, hosts: &[NodeId], initial_members: &[NodeId]) -> Result<GroupId, Error> {
         let placement = Placement::new(hosts, initial_members, self.epoch + 1);
         if !placement.is_majority(initial_members) {
-            return Err(Error::unavailable("no majority of the partition's hosts answers"));
+            return Err(Error::unavailable("no majority of the partition's hosts responds"));
         }
         self.check_group_ids(1)?;
         Ok(self.insert_group(placement))
@@ -181,7 +181,7 @@ impl Map {
         if let Some(known) = self.hosts.get_mut(&host) {
             if !known.address.is_empty() && !address.is_empty() && known.address != address {
                 let at = &known.address;
-                return Err(Error::refused(format!("host {host} is at {at}; give a new host a new number")));
+                return Err(Error::refused(format!("host {host} is at {at}; give a new host a new ID")));
             }
             return Ok(std::mem::take(&mut known.is_draining));
         }
@@ -223,7 +223,7 @@ impl Map {
         let left = self.active_hosts().filter(|other| *other != host).count();
         let too_few = || {
             format!(
-                "without host {host}, {left} hosts are left for {needed} copies; add a host first, or use `replace_host`"
+                "without host {host}, {left} hosts are left for {needed} replicas; add a host first, or use `replace_host`"
             )
         };
         if left < needed { Err(Error::refused(too_few())) } else { Ok(()) }

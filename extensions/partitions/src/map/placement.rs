@@ -144,7 +144,7 @@ impl fmt::Display for Placement {
         }
         match self.stage {
             Stage::Bootstrapping => f.write_str(" (bootstrapping)"),
-            Stage::Opening => f.write_str(" (being given its keys)"),
+            Stage::Opening => f.write_str(" (receiving its keys)"),
             Stage::Serving => Ok(()),
             Stage::Frozen => f.write_str(" (frozen)"),
             Stage::Recovering => f.write_str(" (a recovery is in progress)"),

@@ -5,10 +5,11 @@
 
 use std::sync::Arc;
 
-use consensus_api::GroupId;
+use consensus_api::{GroupId, Time};
 use futures::future::join_all;
 use node::HealthCheckGuard;
 
+use crate::context::HostContext;
 use crate::error::Error;
 use crate::map::Map;
 use crate::map::change::Change;
@@ -25,12 +26,17 @@ use crate::timer::sleep_until;
 /// Maximum number of actions that a [`PlannerReport`] lists.
 const ACTIONS_SHOWN_MAX: usize = 16;
 
-/// Runs a round in each interval in which this host leads the map.
+/// Runs a round in each interval in which this host leads the map, and at the end of a recovery.
 pub(crate) async fn run<S: Partition>(router: Arc<Router<S>>) {
     let (context, config) = (&*router.context, &router.context.config.planner);
     let (mut driver, mut round_at) = (None, context.after(config.interval));
     loop {
-        sleep_until(&*context.clock, round_at).await;
+        if has_recovery_ended(context, round_at).await {
+            // The last report describes groups that the recovery has replaced.
+            driver = None;
+        } else {
+            sleep_until(&*context.clock, round_at).await;
+        }
         round_at = context.after(config.interval);
         if context.leads(GroupId::ZERO) {
             let new = || Driver {
@@ -44,6 +50,12 @@ pub(crate) async fn run<S: Partition>(router: Arc<Router<S>>) {
         }
         *context.statistics.planner() = driver.as_ref().map(|driver| driver.status.clone());
     }
+}
+
+/// Returns true as soon as a recovery ends, and false at `deadline` or when the partitions stop.
+async fn has_recovery_ended<S: Partition>(context: &HostContext<S>, deadline: Time) -> bool {
+    matches!(context.map_where(deadline, Map::is_recovering).await, Ok(Some(_)))
+        && matches!(context.map_where(deadline, |map| !map.is_recovering()).await, Ok(Some(_)))
 }
 
 /// The state of the planner during one leadership of the map.

@@ -68,6 +68,7 @@ impl Plan {
     }
 }
 
+/// Formats a line for each move. A precision, as in `{plan:.50}`, limits the number of these lines.
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.waits.iter().try_for_each(|wait| writeln!(f, "{wait}"))?;
@@ -78,7 +79,11 @@ impl fmt::Display for Plan {
                 "nothing else has to move"
             });
         }
-        self.moves.iter().try_for_each(|step| writeln!(f, "{step}"))?;
+        let shown = f.precision().unwrap_or(usize::MAX);
+        self.moves.iter().take(shown).try_for_each(|step| writeln!(f, "{step}"))?;
+        if self.moves.len() > shown {
+            writeln!(f, "and {} more moves", self.moves.len() - shown)?;
+        }
         let count =
             |(host, (before, after)): (&NodeId, &(usize, usize))| format!("host {host} {before} -> {after}");
         write!(f, "replicas: {}", self.counts.iter().map(count).collect::<Vec<_>>().join(", "))

@@ -60,7 +60,7 @@ async fn check_hosts_reachable<S: Partition>(
 ) -> Result<(), Error> {
     let reachable = context.hosts_where(hosts, GroupId::ZERO, |_| true).await;
     match hosts.iter().find(|host| !reachable.contains(host) && !map.is_draining(**host)) {
-        Some(host) => Err(Error::unavailable(format!("host {host} does not answer; start it, or drain it"))),
+        Some(host) => Err(Error::unavailable(format!("host {host} does not respond; start it, or drain it"))),
         None => Ok(()),
     }
 }

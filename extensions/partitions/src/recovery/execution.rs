@@ -92,7 +92,7 @@ impl<S: Partition> Recovery<'_, S> {
             while context.latest.get().generation() < generation {
                 fetch_map(context, host, Map::first_epoch_of(generation) - 1).await;
                 let is_known = context.latest.get().generation() >= generation;
-                let silent = || Error::unavailable(format!("host {host} does not answer"));
+                let silent = || Error::unavailable(format!("host {host} does not respond"));
                 attempts.is_over(is_known.then_some(()).ok_or_else(silent)).await?;
             }
         }
@@ -199,7 +199,7 @@ impl<S: Partition> Recovery<'_, S> {
         let copy = self.router.call(host, request, context.after(context.config.change_deadline));
         unless(silence, copy)
             .await
-            .unwrap_or_else(|| Err(Error::unavailable(format!("host {host} does not answer"))))
+            .unwrap_or_else(|| Err(Error::unavailable(format!("host {host} does not respond"))))
     }
 }
 

@@ -45,7 +45,9 @@ pub(super) async fn newest_map<S: Partition>(router: &Router<S>, lost: &[NodeId]
         map = context.latest.get();
     }
     if let Some(host) = silent.into_iter().find(|host| map.has_host(*host)) {
-        return Err(Error::unavailable(format!("host {host} does not answer; start it, or declare it lost")));
+        return Err(Error::unavailable(format!(
+            "host {host} does not respond; start it, or declare it lost"
+        )));
     }
     if let Some(host) = lost.iter().chain([&context.id]).find(|host| !map.has_host(**host)) {
         return Err(Error::refused(format!("there is no host {host}; name only hosts of the map")));

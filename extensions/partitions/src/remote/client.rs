@@ -1,6 +1,7 @@
 //! [`RemotePartitions`]: the public handle of a remote client, with its commands and queries.
 
 use std::fmt;
+use std::future::ready;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
@@ -22,7 +23,8 @@ use crate::remote::dispatcher::{Dispatcher, decode, reason_of};
 use crate::remote::host_channel::HostChannel;
 use crate::remote::protocol::Operation;
 use crate::remote::sequences::Sequences;
-use crate::router::{ScanCursor, group_by_partition};
+use crate::router::group_by_partition;
+use crate::scan::scan;
 use crate::shard::once::Once;
 use crate::shard::request::encode_with_header;
 use crate::span::Span;
@@ -201,20 +203,11 @@ impl<S: Partition> RemotePartitions<S> {
         range: KeyRange,
         mut query: impl FnMut(&Span) -> S::Query,
     ) -> Result<Vec<S::Answer>, Error> {
-        let (mut results, mut cursor) = (Vec::new(), ScanCursor::new(range));
-        loop {
-            let map = self.map();
-            let Some(span) = cursor.next_span(&map) else { return Ok(results) };
-            match self.query_in(&span, query(&span)).await {
-                Ok(result) => results.push(result),
-                Err(Error::Apart) if self.map().epoch() > map.epoch() => continue,
-                Err(Error::Apart) => {
-                    return Err(Error::unavailable("a range was split, and the new map has not arrived"));
-                }
-                Err(error) => return Err(error),
-            }
-            cursor.advance(&span);
-        }
+        let query_in = |span| {
+            let query = query(&span);
+            async move { self.query_in(&span, query).await }
+        };
+        scan(range, || ready(Ok(self.map())), query_in).await
     }
 
     /// Groups items by the partitions of their keys, like [`Partitions::group_by_partition`](crate::Partitions::group_by_partition).

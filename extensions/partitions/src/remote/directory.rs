@@ -109,12 +109,21 @@ impl Directory {
         hosts
     }
 
-    /// Records the response to a probe of `address`.
-    pub(crate) fn record_description(&mut self, address: &str, description: Description) {
+    /// Records the response to a probe of `address` that was sent with the cluster ID `sent`. The host has checked that its own ID is
+    /// `sent`, or has replaced `sent` in a recovery of the map.
+    pub(crate) fn record_description(
+        &mut self,
+        address: &str,
+        sent: Option<ClusterId>,
+        description: Description,
+    ) {
         if let Some(endpoint) = self.endpoints.get_mut(address) {
             (endpoint.host, endpoint.is_healthy) = (Some(description.host), true);
         }
-        self.cluster = self.cluster.or(description.cluster);
+        // A late response must not undo a newer ID.
+        if self.cluster == sent {
+            self.cluster = description.cluster.or(sent);
+        }
         self.permission = description.role.into();
         (self.payload_bytes_max, self.settings) = (description.payload_bytes_max, description.settings);
         if let Some(map) = description.map.filter(|map| map.epoch() > self.map.epoch()) {

@@ -4,12 +4,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{Clock, GroupId, Payload, Time};
+use consensus_api::{Clock, ClusterId, GroupId, Payload, Time};
 use futures::StreamExt;
 use futures::future::{join, join_all};
 use futures::stream::FuturesUnordered;
 
 use crate::error::Error;
+use crate::map::Map;
 use crate::mutation::mutated;
 use crate::remote::clock::ClusterClock;
 use crate::remote::config::RemoteConfig;
@@ -57,6 +58,11 @@ impl Dispatcher {
         self.directory.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns the generation of the client's map.
+    fn generation(&self) -> u32 {
+        self.directory().map.generation()
+    }
+
     /// Starts the timeout of a request.
     pub(crate) fn attempts(&self) -> Attempts {
         let RemoteConfig { request_timeout, attempt_timeout, .. } = self.config;
@@ -97,7 +103,7 @@ impl Dispatcher {
         operation: Operation,
         attempts: &mut Attempts,
     ) -> Result<Bytes, Error> {
-        let request = self.request(group, operation)?;
+        let mut request = self.request(group, operation)?;
         let mut is_repeatable = !matches!(request.operation, Operation::Command(_));
         is_repeatable |= mutated("remote/unknown-outcome-repeated");
         let mut backoff = Duration::ZERO;
@@ -122,6 +128,7 @@ impl Dispatcher {
                 return Err(error);
             }
             backoff = (backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
+            request.cluster = self.directory().cluster;
         }
     }
 
@@ -162,6 +169,10 @@ impl Dispatcher {
         }
         match outcome {
             Err(Error::Apart) => self.fetch_map(target, epoch, deadline).await,
+            // The probe also brings the cluster ID of a recovered map.
+            Err(Error::Unavailable { .. }) if Map::generation_of(epoch) > self.generation() => {
+                self.fetch_map(target, epoch, deadline).await;
+            }
             Err(Error::Stopped) => self.directory().record_health(&target.address, false),
             // A timeout may have been the fault of an unavailable partition, and not of this host.
             Ok(_) => self.directory().record_health(&target.address, true),
@@ -207,10 +218,11 @@ impl Dispatcher {
     async fn ask<T: Payload>(
         &self,
         target: &Target,
+        cluster: Option<ClusterId>,
         operation: Operation,
         deadline: Time,
     ) -> Result<T, Undelivered> {
-        let request = Request { cluster: self.directory().cluster, group: None, operation };
+        let request = Request { cluster, group: None, operation };
         let outcome = self.call(target, &request, deadline).await?.outcome;
         outcome.and_then(|result| decode(result, false)).map_err(|error| {
             self.directory().record_health(&target.address, false);
@@ -220,11 +232,14 @@ impl Dispatcher {
 
     /// Fetches a host's description, with its map if that map is newer. Success marks the endpoint as healthy.
     async fn probe(&self, target: &Target, deadline: Time) -> Result<(), Undelivered> {
-        let known_epoch = self.directory().map.epoch();
+        let (cluster, known_epoch) = {
+            let directory = self.directory();
+            (directory.cluster, directory.map.epoch())
+        };
         let description: Description =
-            self.ask(target, Operation::Describe { known_epoch }, deadline).await?;
+            self.ask(target, cluster, Operation::Describe { known_epoch }, deadline).await?;
         let (host, wall, mut directory) = (description.host, description.wall, self.directory());
-        directory.record_description(&target.address, description);
+        directory.record_description(&target.address, cluster, description);
         self.clock.record(host, wall, &directory.map);
         Ok(())
     }
@@ -256,14 +271,15 @@ impl Dispatcher {
 
     /// Asks `target` for the addresses of the hosts, if a host of the map has no healthy endpoint.
     async fn fetch_addresses(&self, target: &Target) {
-        let is_complete = {
+        let (cluster, is_complete) = {
             let directory = self.directory();
             let reachable = directory.reachable_hosts();
-            directory.map.hosts().all(|host| reachable.contains(&host))
+            (directory.cluster, directory.map.hosts().all(|host| reachable.contains(&host)))
         };
         let deadline = self.clock.now() + self.config.attempt_timeout;
         if !is_complete
-            && let Ok(addresses) = self.ask::<Addresses>(target, Operation::Addresses, deadline).await
+            && let Ok(addresses) =
+                self.ask::<Addresses>(target, cluster, Operation::Addresses, deadline).await
         {
             self.directory().record_addresses(&addresses);
         }

@@ -16,6 +16,7 @@ use crate::span::Span;
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Request {
     /// The cluster that the client has connected to. A host of another cluster rejects the request, even if the clusters have the same name.
+    /// [`Operation::Describe`] is also accepted with the ID from before a recovery of the map.
     pub(crate) cluster: Option<ClusterId>,
     /// The group whose leader the response should name.
     pub(crate) group: Option<GroupId>,

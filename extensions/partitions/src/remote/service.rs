@@ -1,5 +1,6 @@
 //! [`Service`]: executes the requests of remote clients on a host.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,6 +11,7 @@ use tokio::sync::Mutex;
 use crate::error::Error;
 use crate::handle::Partitions;
 use crate::map::Map;
+use crate::map_replica::HealthCheck;
 use crate::partition::Partition;
 use crate::remote::policy::{ClientPolicy, NO_CALLS};
 use crate::remote::protocol::{Addresses, Description, Operation, Request, Response};
@@ -29,33 +31,51 @@ pub(crate) struct Service<S: Partition> {
     policy: Option<Box<dyn ClientPolicy<S>>>,
     /// The addresses from the last health check, and their expiry. Locked during a check.
     addresses: Mutex<(Addresses, Time)>,
+    /// The check that reports the listener. The map's replica runs the check for as long as this service exists.
+    _health_check: Option<Arc<HealthCheck>>,
 }
 
 impl<S: Partition> Service<S> {
     pub(crate) fn new(partitions: Partitions<S>, policy: Option<Box<dyn ClientPolicy<S>>>) -> Self {
-        Self { partitions, policy, addresses: Mutex::default() }
+        Self { partitions, policy, addresses: Mutex::default(), _health_check: None }
+    }
+
+    /// Keeps `check` registered until this service is dropped.
+    pub(crate) fn with_health_check(self, check: Arc<HealthCheck>) -> Self {
+        Self { _health_check: Some(check), ..self }
     }
 
     fn payload_bytes_max(&self) -> usize {
         self.partitions.context().map_replica().command_bytes_max().max(PAYLOAD_BYTES_MIN)
     }
 
-    fn check_cluster(&self, expected: Option<ClusterId>) -> Result<(), Error> {
+    /// Fails if the client has connected to another cluster. Returns the ID of this host's cluster.
+    ///
+    /// A client from before a recovery of the map may only request a description, which gives that client the new ID. The hosts that have
+    /// missed the recovery reject the client from then on, so the client never alternates between the 2 generations.
+    fn check_cluster(&self, request: &Request) -> Result<Option<ClusterId>, Error> {
         let context = self.partitions.context();
-        match (expected, context.map_replica().cluster_id()) {
-            (Some(expected), Some(own)) if expected != own => Err(Error::unavailable(format!(
-                "host {} belongs to the cluster {own}, and this client has connected to {expected}; check the addresses, or connect again",
-                context.id
+        let (host, own) = (context.id, context.map_replica().cluster_id());
+        let is_probe = matches!(request.operation, Operation::Describe { .. });
+        match request.cluster.zip(own).filter(|(expected, own)| expected != own) {
+            None => Ok(own),
+            Some((expected, _)) if context.had_cluster_id(expected) && is_probe => Ok(own),
+            Some((expected, _)) if context.had_cluster_id(expected) => {
+                Err(Error::unavailable("the map was recovered, and this client lacks the new cluster ID"))
+            }
+            Some((expected, own)) => Err(Error::unavailable(format!(
+                "host {host} belongs to the cluster {own}, and this client has connected to {expected}; check the addresses, or create a \
+                 new client if the cluster was restored or its map was recovered"
             ))),
-            _ => Ok(()),
         }
     }
 
-    async fn execute(&self, operation: Operation, granted: Permission) -> Result<Bytes, Error> {
+    async fn execute(&self, request: Request, granted: Permission) -> Result<Bytes, Error> {
+        let cluster = self.check_cluster(&request)?;
         let router = self.partitions.router();
-        match operation {
+        match request.operation {
             Operation::Describe { known_epoch } => {
-                encoded(&self.describe(known_epoch, granted).await?, false)
+                encoded(&self.describe(cluster, known_epoch, granted).await?, false)
             }
             Operation::Addresses => encoded(&self.addresses().await, false),
             Operation::Query { is_stale, span, query } => {
@@ -91,12 +111,17 @@ impl<S: Partition> Service<S> {
     }
 
     /// Describes this host. Fails at once if the host cannot route requests.
-    async fn describe(&self, known_epoch: u64, granted: Permission) -> Result<Description, Error> {
+    async fn describe(
+        &self,
+        cluster: Option<ClusterId>,
+        known_epoch: u64,
+        granted: Permission,
+    ) -> Result<Description, Error> {
         let context = self.partitions.context();
         let map = context.known_map(context.clock.now()).await?;
         Ok(Description {
             host: context.id,
-            cluster: context.map_replica().cluster_id(),
+            cluster,
             wall: context.clock.wall(),
             role: granted.into(),
             payload_bytes_max: self.payload_bytes_max(),
@@ -136,12 +161,9 @@ impl<S: Partition> Extension for Service<S> {
     }
 
     async fn handle(&self, request: Request, granted: Permission) -> Response {
-        let outcome = match self.check_cluster(request.cluster) {
-            Ok(()) => self.execute(request.operation, granted).await,
-            Err(error) => Err(error),
-        };
-        let context = self.partitions.context();
-        let leader = request.group.and_then(|group| context.leader_of(group));
+        let (group, context) = (request.group, self.partitions.context());
+        let outcome = self.execute(request, granted).await;
+        let leader = group.and_then(|group| context.leader_of(group));
         Response { epoch: context.latest.get().epoch(), leader, outcome }
     }
 }

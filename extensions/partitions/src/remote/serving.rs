@@ -1,6 +1,7 @@
 //! The methods of [`Partitions`] that serve remote clients and operators on a client listener.
 
 use std::io;
+use std::sync::Arc;
 
 use client::{ClientAccess, ClientListener, ClientListenerConfig};
 use consensus_api::GroupId;
@@ -9,6 +10,7 @@ use tokio::net::{TcpListener, ToSocketAddrs};
 use crate::admin::service::AdminService;
 use crate::error::Error;
 use crate::handle::Partitions;
+use crate::map_replica::HealthCheck;
 use crate::partition::Partition;
 use crate::remote::policy::ClientPolicy;
 use crate::remote::service::Service;
@@ -79,7 +81,9 @@ impl<S: Partition> Partitions<S> {
             .add_managed_groups(move |group| (group == GroupId::ZERO).then(|| map.context().map_replica()));
         listener.add_managed_groups(move |group| shards.context().replica(group));
         listener.add_extension(AdminService(self.clone()));
-        listener.add_extension(Service::new(self.clone(), policy));
+        let health_check: Arc<HealthCheck> = Arc::new(listener.health_check());
+        self.context().map_replica_mut().add_health_check(&health_check);
+        listener.add_extension(Service::new(self.clone(), policy).with_health_check(health_check));
         Ok(())
     }
 }

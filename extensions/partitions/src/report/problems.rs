@@ -17,7 +17,7 @@ impl Report {
     pub fn problems(&self) -> Vec<Condition> {
         let with_health = |health| self.affected(move |partition| partition.group.health == health);
         let no_quorum = with_health(GroupHealth::NoQuorum).map(|(partitions, hosts)| {
-            let remedy = "start those hosts, or restore the network. If their disks are lost, run `quorate partitions recover`";
+            let remedy = "start those hosts, or restore the network. If their disks are lost, run `quorate partitions recover --lost HOSTS`";
             let cause = format!("{partitions} without a quorum, because of the replicas on {hosts}");
             Condition::error(ProblemKind::PartitionUnavailable, cause, remedy).subject("quorum")
         });

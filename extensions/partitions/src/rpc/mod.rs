@@ -187,7 +187,7 @@ impl Rpc {
         if !matches!(kind, Kind::Procedure(_)) {
             self.calls().contacts.insert(to, (self.clock.now(), None));
         }
-        let reason = format!("host {to} does not answer");
+        let reason = format!("host {to} does not respond");
         Err(if kind.is_command() { Error::unknown(reason) } else { Error::unavailable(reason) })
     }
 

@@ -27,9 +27,9 @@ pub(crate) enum ImportStep {
     Chunk { number: u64, version: u32, bytes: Bytes },
     /// Checks that the chunks are those of the image, and restores a state in memory. The shard stays fenced.
     Load(Image),
-    /// Serves the loaded state.
+    /// Serves the loaded state. Does nothing in a shard that is not fenced.
     Open,
-    /// Drops the received state, and serves an empty state.
+    /// Drops the received state, and serves an empty state. Does nothing after `Open`.
     Abort,
 }
 
@@ -94,7 +94,6 @@ impl<S: Partition> Applying<'_, S> {
         let refused = |problem: &str| Ok(Progress::Refused(format!("the partition {span} {problem}")));
         let Some(stage) = self.import_stage(id) else { return Ok(self.begin_import(id, span, &step)) };
         match (step, stage, &mut self.metadata.import) {
-            (ImportStep::Abort, ImportStage::Opened, _) => return refused("already serves the import"),
             (_, ImportStage::Opened, _) => {}
             _ if self.metadata.span.as_ref() != Some(span) => return refused("does not exist"),
             (ImportStep::Chunk { number, bytes, .. }, _, Some(Import::Receiving { tally, chunks, .. }))
@@ -142,6 +141,7 @@ impl<S: Partition> Applying<'_, S> {
         is_unchanged |= mutated("shard/fenced-after-a-write");
         match step {
             ImportStep::Abort => Progress::Done,
+            ImportStep::Open if !self.metadata.is_fenced() => Progress::Done,
             _ if self.metadata.span.as_ref() != Some(span) => {
                 refused("does not exist; the cluster must have the same partitions as the images")
             }

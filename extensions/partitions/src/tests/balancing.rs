@@ -148,7 +148,7 @@ fn manual_transfer<E: TestEngine>() -> Violations {
         assert!(matches!(&outcome, Err(Error::Refused { reason }) if reason.contains(words)), "{outcome:?}");
     }
     world.sim.crash(1);
-    assert_eq!(transfer(&mut world, Map::FIRST_GROUP, 1), Err(Error::unavailable("host 1 does not answer")));
+    assert_eq!(transfer(&mut world, Map::FIRST_GROUP, 1), Err(Error::unavailable("host 1 does not respond")));
     world.finish()
 }
 

@@ -121,7 +121,7 @@ async fn reopen_after_shutdown_keeps_data_and_other_groups() {
 async fn start_invalid_options_fails_with_remedy() {
     let host = in_memory(1).remove(0);
     let cases = [
-        (open(&host).by_hash(4), "one that is added later starts with `join()`"),
+        (open(&host).by_hash(4), "a host that is added later starts with `join()`"),
         (open(&host).hosts([1]), "by_hash or by_range must be given"),
         (open(&host).hosts([1, 1]).by_hash(4), "each once"),
         (open(&host).hosts([1]).by_hash(0), "by_hash is 0; it may be 1 to 16384"),

@@ -59,7 +59,7 @@ fn lost_partition<E: TestEngine>() -> Violations {
     assert!(world.plan_recovery(1, &[]).unwrap().is_empty());
     lose(&mut world, &[4]);
     let refusal = |world: &mut World, lost| world.plan_recovery(1, lost).unwrap_err().to_string();
-    assert!(refusal(&mut world, &[]).starts_with("host 4 does not answer; start it, or declare it lost"));
+    assert!(refusal(&mut world, &[]).starts_with("host 4 does not respond; start it, or declare it lost"));
     assert!(refusal(&mut world, &[4, 9]).starts_with("there is no host 9"));
     world.sim.sever(1, 5);
     assert!(refusal(&mut world, &[4, 5]).starts_with("host 5 responds"));

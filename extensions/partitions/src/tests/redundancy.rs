@@ -40,7 +40,7 @@ fn host_down<E: TestEngine>() -> Violations {
     let mut world = without_host_3::<E>(20);
     let outcome = world.on(1, async |actor| actor.partitions.split("i").await);
     let Err(Error::Unavailable { reason }) = &outcome else { panic!("{outcome:?}") };
-    assert!(reason.starts_with("host 3 does not answer"), "{reason}");
+    assert!(reason.starts_with("host 3 does not respond"), "{reason}");
     assert!(world.map(1).is_settled(), "the map has recorded nothing");
     world.run_ok_on(1, async |actor| actor.partitions.split("").await);
     swap_failed_host(world)

@@ -25,7 +25,7 @@ use super::actors::all_keys;
 use super::table::{Append, Lookup, Table};
 use crate::remote::protocol::{Operation, Request, Response};
 use crate::shard::once::RequestId;
-use crate::{Error, Key, KeyRange, Map, Partitions, RemoteConfig, RemotePartitions, Span};
+use crate::{Error, Key, KeyRange, Map, Partitions, PartitionsAdmin, RemoteConfig, RemotePartitions, Span};
 
 /// A timeout that does not expire even on a slow machine.
 const LONG: Duration = Duration::from_secs(200);
@@ -187,7 +187,7 @@ async fn remote_client_with_tls_has_permission_of_its_credential() {
     reader.query_stale(Lookup::Last("a".into())).await.unwrap();
     wait_until(|| reader.reachable_hosts().len() == 3).await;
 
-    assert_refused(cluster.connect(with_secret(3)).await, "secret is none that this member knows");
+    assert_refused(cluster.connect(with_secret(3)).await, "does not accept the client's secret");
     assert_refused(cluster.connect(tls.clone().into()).await, "asks for a secret or a certificate");
     assert_refused(cluster.connect(secret(1).into()).await, "demands TLS");
 }
@@ -269,14 +269,22 @@ async fn host_refuses_unknown_requests_and_other_clusters() {
     let cluster_id = |cluster: &Cluster| cluster.members[&1].partitions.context().map_replica().cluster_id();
     wait_until(|| cluster_id(&cluster).is_some() && cluster_id(&other).is_some()).await;
     let client = ExtensionClient::new("table", [cluster.address(1)], ClientCredentials::default());
-    let request = Request { cluster: cluster_id(&other), group: None, operation: Operation::Addresses };
-    assert_refused(client.call(&request).await.unwrap().outcome, "belongs to the cluster");
+    for operation in [Operation::Addresses, Operation::Describe { known_epoch: 0 }] {
+        let request = Request { cluster: cluster_id(&other), group: None, operation };
+        assert_refused(client.call(&request).await.unwrap().outcome, "or create a new client");
+    }
 
     let config = ClientListenerConfig::default();
     let bare =
         config.open_on_host("127.0.0.1:0", &cluster.members[&1].host, ClientAccess::default()).await.unwrap();
     let builder = RemotePartitions::<Table>::builder("table", [bare.local_addr().to_string()]);
     assert_refused(builder.connect().await, "does not serve \"partitions\"");
+    let admin =
+        |addresses: &[String]| PartitionsAdmin::remote("table", addresses, ClientCredentials::default());
+    let addresses = [bare.local_addr().to_string(), cluster.address(1)];
+    assert_refused(admin(&addresses[..1]).report().await, "the endpoint serves no partitions");
+    assert_eq!(admin(&addresses[..1]).is_partitioned().await, Ok(false));
+    assert_eq!(admin(&addresses).is_partitioned().await, Ok(true));
 }
 
 #[test]
@@ -302,4 +310,33 @@ fn remote_requests_have_stable_bytes() {
     }
     let response = Response { epoch: 9, leader: Some(NodeId(2)), outcome: Err(Error::Apart) };
     assert_eq!(response.into_bytes().unwrap(), &b"\x09\x01\x02\x01\0"[..]);
+}
+
+impl Cluster {
+    /// Stops hosts 2 and 3, and recovers the map and the partitions from host 1.
+    async fn recover_from_host_1(&mut self) {
+        let operator = self.members[&1].partitions.clone();
+        retry(async || operator.caught_up().await).await;
+        for id in [2, 3] {
+            self.members.remove(&id).unwrap().host.shutdown().await;
+        }
+        retry(async || operator.unsafe_recover(&operator.plan_recovery([2, 3]).await?).await).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn recovered_map_keeps_client_addresses_and_running_clients() {
+    let mut cluster = Cluster::start(ClientAccess::default()).await;
+    let client = cluster.connect(ClientCredentials::default()).await.unwrap();
+    assert_eq!(client.propose(Append(vec!["a".into()], 1)).await, Ok(0));
+    let old_id = cluster.members[&1].partitions.context().map_replica().cluster_id();
+    cluster.recover_from_host_1().await;
+
+    let map_replica = cluster.members[&1].partitions.context().map_replica();
+    assert!(old_id.is_some() && map_replica.cluster_id().is_some_and(|id| Some(id) != old_id));
+    assert_eq!(map_replica.health_report().await.unwrap().client_address, Some(cluster.address(1)));
+    assert_eq!(client.propose(Append(vec!["a".into()], 2)).await, Ok(1));
+    let stale = ExtensionClient::new("table", [cluster.address(1)], ClientCredentials::default());
+    let request = Request { cluster: old_id, group: None, operation: Operation::Addresses };
+    assert_refused(stale.call(&request).await.unwrap().outcome, "lacks the new cluster ID");
 }

@@ -1,14 +1,15 @@
 //! Tests of the JSON report for various statuses.
 
 use consensus_api::{ConnectionState, Index, Membership, NodeId, PeerRefusalKind, Role, StoreId};
-use node::{Status, StoreRefusal};
+use node::{Removal, Status, StoreRefusal};
 use serde_json::{Value, json};
 use std::time::Duration;
 
 use super::{connection, leader, leader_without_node_3, progress, stopped, without_leader};
+use crate::problems::health_in;
 use crate::report::Report;
 use crate::respond::Readiness;
-use crate::{StatusPageConfig, problems};
+use crate::{Member, Problem, StatusPageConfig, problems};
 
 fn to_json(status: &Status, readiness: Readiness, config: &StatusPageConfig) -> Value {
     serde_json::to_value(Report::new("orders".to_owned(), status, readiness, config)).unwrap()
@@ -117,4 +118,37 @@ fn member_that_refuses_a_duplicate_process_is_not_to_be_removed() {
     };
     assert!(commands(PeerRefusalKind::OutOfReach).contains(&"quorate remove 3".to_owned()));
     assert!(commands(PeerRefusalKind::SameNode).is_empty());
+}
+
+#[test]
+fn member_without_address_in_status_has_address_of_health_check() {
+    let (status, address) = (leader(), Some("10.0.0.1:7000".to_owned()));
+    let mut health = health_in(&status);
+    health.members[0].address.clone_from(&address);
+    assert_eq!(Member::with_health(NodeId(1), &status, &health).address, address);
+}
+
+#[test]
+fn problems_of_partitions_name_no_remedy_of_single_group() {
+    let refusal = |node, known| StoreRefusal { node: NodeId(node), known: StoreId(known), found: StoreId(9) };
+    let removed = Some(Removal { at: Index(7), told_by: None });
+    for (status, wanted) in [
+        (leader_without_node_3(), "quorate partitions replace-host 3 NEW-ID HOST:PORT"),
+        (without_leader(), "quorate partitions recover --lost 2,3"),
+        (Status { refused_stores: vec![refusal(3, 8)], ..leader() }, "add it again automatically"),
+        (
+            Status { refused_stores: vec![refusal(4, 0)], ..leader() },
+            "quorate partitions add-host 4 HOST:PORT",
+        ),
+        (Status { removed, ..without_leader() }, "empty its data directory"),
+    ] {
+        let problems = Problem::all_of_partitions(&health_in(&status), &Ok(Duration::ZERO));
+        let json = serde_json::to_string(&problems).unwrap();
+        assert!(json.contains(wanted), "{json}");
+        for refused in
+            ["remove node", "node.remove", "correct its address", "quorate recover", "learner", "on a member"]
+        {
+            assert!(!json.contains(refused), "{json}");
+        }
+    }
 }

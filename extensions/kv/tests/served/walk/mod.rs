@@ -114,7 +114,7 @@ fn walk_through_network_faults_shows_each_cause_and_loses_no_write() {
         site.assert_healthy(1);
 
         site.kill(3);
-        let status = site.assert_shows(1, "member_unreachable", "out of reach");
+        let status = site.assert_shows(1, "member_unreachable", "  unreachable");
         assert_eq!(status.contains("quorate remove 3"), can_change_members(), "{status}");
         site.start(3, &listed(&site, "node", 3, &[1, 2, 3]));
         site.assert_healthy(1);

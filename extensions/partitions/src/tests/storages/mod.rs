@@ -168,9 +168,10 @@ fn import_with_power_loss<S: Storage>() -> Violations {
         send_images(&client, backup, usize::MAX).await?;
         assert!(matches!(client.scan().await, Err(Error::Unavailable { .. })), "the partitions are fenced");
         for span in &spans {
-            import::open(client.router(), IMPORT, span).await?;
+            assert_eq!(import::open(client.router(), IMPORT, span).await, Ok(true));
+            assert_eq!(import::open(client.router(), IMPORT + 1, span).await, Ok(false));
             assert_eq!(import::begin(client.router(), IMPORT, span).await, Ok(ImportStage::Opened));
-            assert_refused(import::abort(client.router(), IMPORT, span).await, "already serves");
+            assert_eq!(import::abort(client.router(), IMPORT, span).await, Ok(true));
         }
         client.scan().await
     });
@@ -223,7 +224,8 @@ fn damaged_image<S: Storage>() -> Violations {
         let described = crate::image::Spool::in_memory(foreign.clone()).image(image.span.clone(), 0);
         let described = crate::image::Image { is_on_disk: image.is_on_disk, ..described };
         assert_refused(send_images(&client, vec![(described, foreign)], 1).await, "cannot import");
-        import::abort(router, IMPORT, &image.span).await?;
+        assert_eq!(import::abort(router, IMPORT, &image.span).await, Ok(false));
+        assert_eq!(import::open(router, IMPORT, &image.span).await, Ok(false));
         assert_eq!(client.scan().await?, Rows::new());
         client.write(&["a"]).await
     });
