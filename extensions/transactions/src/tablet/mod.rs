@@ -276,6 +276,8 @@ impl StateMachine for Tablet {
     type Response = Reply;
 
     fn apply(&mut self, at: ApplyContext, command: Command) -> Reply {
+        #[cfg(test)]
+        crate::tests::trace::recorder::on_apply(self, at, &command);
         self.now_ms = self.now_ms.max(at.time.0);
         let mut count = command.keys().count() * COLLECTED_PER_KEY;
         let Command { limits, resolutions, step } = command;
@@ -316,6 +318,8 @@ impl Queryable for Tablet {
     type Answer = Answer;
 
     fn query(&self, query: Query) -> Answer {
+        #[cfg(test)]
+        crate::tests::trace::recorder::on_query(self, &query);
         match query {
             Query::Read { keys, moment: timestamp } => self.read(keys, timestamp).unwrap_or_else(identity),
             Query::Scan(query) => self.scan(query).unwrap_or_else(identity),
@@ -363,6 +367,8 @@ impl Partition for Tablet {
     }
 
     fn split_off(&mut self, at: &[u8]) -> Self {
+        #[cfg(test)]
+        crate::tests::trace::recorder::on_split(self, at);
         let mut upper = Self {
             versions: self.versions.split_off(at),
             locks: self.locks.split_off(at),

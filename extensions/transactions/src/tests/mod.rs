@@ -23,6 +23,7 @@ mod scans;
 mod scripted;
 mod segment_rotation;
 mod sweeping;
+pub(crate) mod trace;
 mod turn_host;
 mod world;
 
