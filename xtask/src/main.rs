@@ -13,8 +13,10 @@ mod project;
 mod runner;
 mod server;
 mod simulation;
+mod specifications;
 mod steps;
 mod suites;
+mod tlc;
 
 use std::process::ExitCode;
 

@@ -5,7 +5,7 @@ use anyhow::{Context, Result, ensure};
 use self::Lane::{Background, Foreground};
 use self::Tier::{Ci, Full};
 use crate::project::Project;
-use crate::{bench, book, foreign, lint, nemesis, outside, platforms, simulation, suites};
+use crate::{bench, book, foreign, lint, nemesis, outside, platforms, simulation, specifications, suites};
 
 /// When a step must pass.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,12 +54,14 @@ const STEPS: &[Step] = &[
     step(Ci, Background, "features", lint::features, "clippy on the library with each feature alone, and on each program alone"),
     step(Ci, Background, "rustdoc", lint::rustdoc, "the API documentation, without warnings"),
     step(Ci, Background, "clippy-outside", lint::clippy_outside, "clippy on the fixtures and on the benchmarks of peers"),
+    step(Ci, Background, "specifications", |project| specifications::check(project, Ci), "TLC on the TLA+ specifications and their seeded bugs"),
     step(Ci, Foreground, "readme", suites::readme, "the README's test command and example, with the default settings"),
     step(Ci, Foreground, "tests", suites::all, "the tests of all workspace members, in one build with all features"),
     step(Ci, Foreground, "tests-multi-paxos", |project| suites::on_engine(project, "multi-paxos"), "the suites that select their engine at run time, on Multi-Paxos"),
     step(Ci, Foreground, "tests-paxos", |project| suites::on_engine(project, "paxos"), "the same suites on leaderless Paxos"),
     step(Ci, Foreground, "doctests", suites::doctests, "the code in the API documentation and in the manual"),
     step(Ci, Foreground, "simulation", simulation::sample, "a fixed range of seeds on each engine"),
+    step(Ci, Foreground, "traces", |project| specifications::traces(project, Ci), "TLC validates simulated transactions against their specification"),
     step(Ci, Foreground, "nemesis", nemesis::short, "faults in real processes of the bank, partitions on disk, kv, quorate-etcd and SQLite"),
     step(Ci, Foreground, "released", outside::released, "programs, data and protocols of released versions"),
     step(Ci, Foreground, "outside", outside::from_git, "the manual's 2 tutorials, with quorate from a git URL"),
@@ -69,8 +71,10 @@ const STEPS: &[Step] = &[
     step(Full, Background, "proofs", simulation::proofs, "model checking and all simulation tests, optimised"),
     step(Full, Background, "simulation-long", simulation::long, "more seeds of clusters and of hosts on each engine"),
     step(Full, Background, "seeded-bugs", simulation::seeded_bugs, "a sample of the seeded bugs must be caught"),
+    step(Full, Background, "specifications-long", |project| specifications::check(project, Full), "TLC with larger bounds and further seeded bugs"),
     step(Full, Foreground, "tests-ignored", suites::ignored, "the other ignored tests: crashes, damage, random schedules, fixtures"),
     step(Full, Foreground, "nemesis-long", nemesis::long, "all kinds of faults, for each of these systems on each of its engines"),
+    step(Full, Foreground, "traces-long", |project| specifications::traces(project, Full), "more traces, on each engine and with further seeded bugs"),
     step(Full, Foreground, "discovery-long", simulation::discovery, "10 simulated hours of failure detection"),
     step(Full, Foreground, "build-raft", |project| suites::single_engine_build(project, "raft"), "the long tests, in a build with Raft alone and without TLS"),
     step(Full, Foreground, "build-multi-paxos", |project| suites::single_engine_build(project, "multi-paxos"), "the same with Multi-Paxos alone"),
