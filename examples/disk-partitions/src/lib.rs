@@ -1,4 +1,19 @@
 //! [`Texts`]: a partition that keeps a text for each key in redb. `main.rs` has the host and the client.
+//!
+//! A host passes [`Texts::open`] to `Partitions::open_on_disk`, which opens a database for each replica. A client is a
+//! `RemotePartitions<OnDisk<Texts>>`. It proposes a [`Command::Transaction`], or sends a list of keys as a query. All keys of a request must
+//! be in the same partition.
+//!
+//! | trait | what `Texts` provides |
+//! |---|---|
+//! | [`DiskStateMachine`] | transactions without a sync, the flush, and a copy of the database for a new replica |
+//! | [`DiskQueryable`] | reads, which run concurrently with the transactions |
+//! | [`DiskPartition`] | the keys of each request, and the commands that copy and delete a range |
+//!
+//! After a crash, redb reverts to its last flush, and the replica applies the later entries of its log again.
+//!
+//! `docs/partitions-on-disk.md` has the rules for such a partition, and the commands that start 3 hosts. `tests/nemesis` runs the hosts
+//! under faults.
 
 use std::path::Path;
 
