@@ -34,16 +34,21 @@ impl<'a> Group<'a> {
     }
 
     fn add(&self, id: u64) -> Result<()> {
-        self.run(self.cluster.others(id), &format!("add {id} {}", address(id, PEER_PORT)))
+        self.change_member(id, &format!("add {id} {}", address(id, PEER_PORT)), "is a voter already")
     }
 
     fn remove(&self, id: u64) -> Result<()> {
+        self.change_member(id, &format!("remove {id}"), "there is nothing to remove")
+    }
+
+    /// Repeats a change of the member `id` until it succeeds. An error that contains `is_done` shows that an earlier attempt with an unknown
+    /// outcome has made the change.
+    fn change_member(&self, id: u64, arguments: &str, is_done: &str) -> Result<()> {
         let mut via = self.cluster.others(id);
-        self.cluster.retry(&format!("the removal of member {id}"), || {
+        self.cluster.retry(arguments, || {
             via.rotate_left(1);
-            match self.cluster.quorate(&via, &format!("remove {id}"), CHANGE_TIMEOUT) {
-                // An earlier attempt with an unknown outcome has removed the member.
-                Err(error) if error.to_string().contains("there is nothing to remove") => Ok(()),
+            match self.cluster.quorate(&via, arguments, CHANGE_TIMEOUT) {
+                Err(error) if error.to_string().contains(is_done) => Ok(()),
                 result => result.map(drop),
             }
         })
