@@ -13,12 +13,6 @@ pub fn example(name: &str) -> PathBuf {
         .unwrap_or_else(|| build(&[&packages[..], &["--example", name], &same_features()].concat()))
 }
 
-/// Returns the path of `quorate-log`.
-pub fn log_tool() -> PathBuf {
-    let selection = ["--package", "quorate-storage-file", "--features", "tool", "--bin", "quorate-log"];
-    prebuilt("quorate-log").unwrap_or_else(|| build(&selection))
-}
-
 /// Returns the path of `quorate`, the operators' program.
 pub fn operator_tool() -> PathBuf {
     prebuilt("quorate").unwrap_or_else(|| build(&["--package", "quorate-cli", "--bin", "quorate"]))
