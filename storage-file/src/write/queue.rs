@@ -30,6 +30,8 @@ struct State {
     free_groups: Vec<WriteGroup>,
     is_closed: bool,
     writer: WriterState,
+    /// Whether the writer thread must recompute its deadline before it sleeps without a deadline.
+    needs_deadline: bool,
 }
 
 /// Sleep state of the writer thread.
@@ -41,8 +43,6 @@ enum WriterState {
     SleepingUntilDeadline,
     /// Sleeping until a notification.
     Sleeping,
-    /// Notified to recompute its deadline.
-    Woken,
 }
 
 /// Reason why [`Queue::wait`] returned.
@@ -75,12 +75,11 @@ impl Queue {
         }
     }
 
-    /// Wakes the writer thread, if it is sleeping without a deadline, so that it sets a deadline. Needed after another thread has written
-    /// batches.
+    /// Makes the writer thread recompute its deadline, if it sleeps without a deadline or is about to. Needed after another thread has
+    /// written batches.
     pub(crate) fn wake_for_deadline(&self) {
         let mut state = lock(&self.state);
-        if state.writer == WriterState::Sleeping {
-            state.writer = WriterState::Woken;
+        if !std::mem::replace(&mut state.needs_deadline, true) && state.writer == WriterState::Sleeping {
             drop(state);
             self.condvar.notify_one();
         }
@@ -126,6 +125,9 @@ impl Queue {
             if state.is_closed {
                 return WakeReason::End;
             }
+            if std::mem::take(&mut state.needs_deadline) && until.is_none() {
+                return WakeReason::Deadline;
+            }
             state.writer =
                 if until.is_some() { WriterState::SleepingUntilDeadline } else { WriterState::Sleeping };
             state = match until.map(|until| until.saturating_duration_since(Instant::now())) {
@@ -138,9 +140,7 @@ impl Queue {
                 }
                 None => self.condvar.wait(state).unwrap_or_else(PoisonError::into_inner),
             };
-            if std::mem::take(&mut state.writer) == WriterState::Woken {
-                return WakeReason::Deadline;
-            }
+            state.writer = WriterState::Awake;
         }
     }
 }

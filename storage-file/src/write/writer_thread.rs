@@ -188,7 +188,8 @@ fn idle_timeout(writer: &mut Writer) -> Option<Duration> {
     let unmarked = writer.unmarked_for().map(|unmarked| IDLE_AFTER.saturating_sub(unmarked));
     unmarked
         .or_else(|| waits_for_space.then_some(FULL_DISK_RETRY_INTERVAL))
-        .or_else(|| writer.startup_remaining())
+        // A write on a caller's thread does not interrupt a wait with a timeout, and needs its end marker in time.
+        .or_else(|| writer.startup_remaining().map(|remaining| remaining.min(IDLE_AFTER)))
 }
 
 /// Retries writes on a full disk, ends the startup phase, and writes the idle end marker when due.
