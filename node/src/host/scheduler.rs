@@ -49,6 +49,8 @@ pub(crate) struct Scheduler {
     slots: Box<[Slot]>,
     /// Number of workers whose waker is registered. It spares a busy host the search for an idle worker.
     idle: AtomicUsize,
+    /// Number of jobs that were queued again after their poll. Such a job wakes no worker.
+    requeued: AtomicUsize,
     /// The jobs that have not ended, by ID.
     jobs: Mutex<BTreeMap<u64, Arc<Job>>>,
     next_id: AtomicU64,
@@ -95,6 +97,7 @@ impl Scheduler {
         Arc::new(Self {
             slots: (0..workers.max(1)).map(|_| Slot::default()).collect(),
             idle: AtomicUsize::new(0),
+            requeued: AtomicUsize::new(0),
             jobs: Mutex::default(),
             next_id: AtomicU64::new(0),
             is_closed: AtomicBool::new(false),
@@ -208,7 +211,17 @@ impl Scheduler {
         } else if job.state.fetch_and(!RUNNING, AcqRel) & WOKEN != 0 {
             // No idle worker is needed, because this worker has become free.
             self.push(job);
+            self.requeued.fetch_add(1, Relaxed);
         }
+    }
+
+    /// Returns whether any job may be ready.
+    ///
+    /// The queues are read one after another. Meanwhile a worker may requeue its job in a queue that was read, take the last job from
+    /// a later queue, and block in that job. The lock of the later queue then makes the new value of `requeued` visible.
+    fn has_ready_job(&self) -> bool {
+        let requeued = self.requeued.load(Relaxed);
+        self.slots.iter().any(|slot| !lock(&slot.queue).is_empty()) || self.requeued.load(Relaxed) != requeued
     }
 }
 
@@ -266,7 +279,7 @@ impl Worker {
             scheduler.idle.fetch_add(1, SeqCst);
         }
         drop(registered);
-        self.has_backlog = (0..slots.len()).any(|number| is_ready(&number));
+        self.has_backlog = scheduler.has_ready_job();
         self.has_backlog
     }
 }
