@@ -5,6 +5,7 @@ use xshell::{Shell, cmd};
 
 use crate::nemesis::PORCUPINE;
 use crate::project::{Project, require};
+use crate::threads::LOOM_MODELS;
 
 const DENY_WARNINGS: [&str; 3] = ["--", "-D", "warnings"];
 
@@ -20,11 +21,12 @@ const OUTSIDE_LINTS: [&str; 7] = [
 ];
 
 /// The packages outside of the workspace, with the targets that compile.
-const OUTSIDE: [(&str, &str); 5] = [
+const OUTSIDE: [(&str, &str); 6] = [
     ("tests/fixtures/service", "--all-targets"),
     ("tests/fixtures/broken_storage", "--all-targets"),
     ("tests/fixtures/mistakes", "--lib"),
     (PORCUPINE, "--all-targets"),
+    (LOOM_MODELS, "--bins"),
     ("benches/peers", "--all-targets"),
 ];
 
@@ -49,6 +51,11 @@ pub(crate) fn format(project: &Project) -> Result<()> {
     for (directory, _) in OUTSIDE {
         cmd!(sh, "cargo fmt --check --manifest-path {directory}/Cargo.toml").run()?;
     }
+    cmd!(
+        sh,
+        "cargo fmt --check --manifest-path {LOOM_MODELS}/Cargo.toml -p loom-std -p loom-tokio -p loom-futures"
+    )
+    .run()?;
     Ok(())
 }
 
@@ -58,10 +65,12 @@ pub(crate) fn dependencies(project: &Project) -> Result<()> {
     require(&sh, &["cargo-deny"])?;
     cmd!(sh, "cargo-deny --workspace --locked check --deny warnings licenses bans sources").run()?;
     let unused = ["--allow=license-not-encountered", "--allow=license-exception-not-encountered"];
-    cmd!(sh, "cargo-deny --manifest-path {PORCUPINE}/Cargo.toml --locked check --config deny.toml")
-        .args(unused)
-        .args(["--deny=warnings", "licenses", "sources"])
-        .run()?;
+    for directory in [PORCUPINE, LOOM_MODELS] {
+        cmd!(sh, "cargo-deny --manifest-path {directory}/Cargo.toml --locked check --config deny.toml")
+            .args(unused)
+            .args(["--deny=warnings", "licenses", "sources"])
+            .run()?;
+    }
     Ok(())
 }
 

@@ -16,6 +16,7 @@ mod simulation;
 mod specifications;
 mod steps;
 mod suites;
+mod threads;
 mod tlc;
 
 use std::process::ExitCode;

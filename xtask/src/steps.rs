@@ -5,7 +5,9 @@ use anyhow::{Context, Result, ensure};
 use self::Lane::{Background, Foreground};
 use self::Tier::{Ci, Full};
 use crate::project::Project;
-use crate::{bench, book, foreign, lint, nemesis, outside, platforms, simulation, specifications, suites};
+use crate::{
+    bench, book, foreign, lint, nemesis, outside, platforms, simulation, specifications, suites, threads,
+};
 
 /// When a step must pass.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,6 +57,7 @@ const STEPS: &[Step] = &[
     step(Ci, Background, "rustdoc", lint::rustdoc, "the API documentation, without warnings"),
     step(Ci, Background, "clippy-outside", lint::clippy_outside, "clippy on the fixtures and on the benchmarks of peers"),
     step(Ci, Background, "specifications", |project| specifications::check(project, Ci), "TLC on the TLA+ specifications and their seeded bugs"),
+    step(Ci, Background, "threads", |project| threads::check(project, &[]), "loom checks the synchronisation between threads"),
     step(Ci, Foreground, "readme", suites::readme, "the README's test command and example, with the default settings"),
     step(Ci, Foreground, "tests", suites::all, "the tests of all workspace members, in one build with all features"),
     step(Ci, Foreground, "tests-multi-paxos", |project| suites::on_engine(project, "multi-paxos"), "the suites that select their engine at run time, on Multi-Paxos"),
@@ -70,6 +73,7 @@ const STEPS: &[Step] = &[
     step(Full, Background, "platforms", platforms::check, "the oldest supported Rust, for Linux, macOS and Windows"),
     step(Full, Background, "proofs", simulation::proofs, "model checking and all simulation tests, optimised"),
     step(Full, Background, "simulation-long", simulation::long, "more seeds of clusters and of hosts on each engine"),
+    step(Full, Background, "threads-deep", |project| threads::check(project, &["--deep"]), "loom's models with more preemptions"),
     step(Full, Background, "seeded-bugs", simulation::seeded_bugs, "a sample of the seeded bugs must be caught"),
     step(Full, Background, "specifications-long", |project| specifications::check(project, Full), "TLC with larger bounds and further seeded bugs"),
     step(Full, Foreground, "tests-ignored", suites::ignored, "the other ignored tests: crashes, damage, random schedules, fixtures"),

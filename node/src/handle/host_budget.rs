@@ -23,7 +23,7 @@ pub(crate) trait HostWaiter: Send + Sync {
 }
 
 impl HostBudget {
-    pub(crate) const fn new(bytes_max: usize) -> Self {
+    pub(crate) fn new(bytes_max: usize) -> Self {
         Self {
             bytes_max,
             taken: AtomicUsize::new(0),

@@ -60,7 +60,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    pub(super) const fn open() -> Self {
+    pub(super) fn open() -> Self {
         Self { durable: AtomicU64::new(0), is_open: AtomicBool::new(true), waker: AtomicWaker::new() }
     }
 

@@ -1,0 +1,9 @@
+//! `std::sync` on loom. Only the listed items of the real module are available, so code cannot use a primitive that loom does not see.
+
+pub mod atomic;
+mod locks;
+pub mod mpsc;
+
+pub use std::sync::{Arc, LockResult, PoisonError, Weak};
+
+pub use locks::{Condvar, Mutex, MutexGuard, OnceLock, WaitTimeoutResult};
