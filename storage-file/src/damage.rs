@@ -18,8 +18,7 @@ const IDENTITY_REMEDY: &str = "the node cannot restart without this file: overwr
 const SEGMENT_REMEDY: &str = "do not restart the node yet: it takes a snapshot and deletes the file, once it has applied the entries in it. \
                               That needs a majority, free disk space, and on a host all groups running. If the node stops before, \
                               run `quorate log quarantine` on its directory. Check the disk";
-const SNAPSHOT_REMEDY: &str =
-    "the node replaces the snapshot by itself, which needs a majority and free disk space. Check the disk";
+const SNAPSHOT_REMEDY: &str = "the node replaces the snapshot automatically, which needs a majority and free disk space. Check the disk";
 
 /// A file that can be damaged.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -102,7 +102,7 @@ pub(crate) async fn slow_backup_blocks_no_request_and_restores<E: Engine>() {
         for (sent, words) in [
             (&backup[..backup.len() / 2], "is cut off after"),
             (&[&backup[..], b"x"].concat(), "something else follows"),
-            (b"a letter", "this is no backup"),
+            (b"a letter", "this is not a backup"),
         ] {
             let refused = operator.restore(sent).await.unwrap_err().to_string();
             assert!(refused.contains(words), "{refused:?} lacks {words:?}");

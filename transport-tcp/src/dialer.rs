@@ -278,7 +278,7 @@ impl Dialer {
             )
         };
         if is_problem && self.addresses.record_outage(reason(), self.registry.config.silence_max) {
-            warn!(%peer, address, reason = %close_reason, "out of reach; start it there, or correct its address");
+            warn!(%peer, address, reason = %close_reason, "peer is unreachable; start it there, or correct its address");
         }
     }
 

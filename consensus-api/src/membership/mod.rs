@@ -192,7 +192,7 @@ impl Membership {
         change: impl FnOnce(&mut MemberInfo),
     ) -> Result<(), MembershipError> {
         if !self.contains(node) {
-            return Err(MembershipError("a node is described that is no member"));
+            return Err(MembershipError("a node that is not a member has a description"));
         }
         let Members { infos, learners, .. } = Arc::make_mut(&mut self.sets);
         let found = infos.binary_search_by_key(&node, |details| details.node);

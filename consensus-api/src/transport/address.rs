@@ -115,7 +115,7 @@ fn parse(text: &str) -> Result<(String, u16), String> {
     }
     if let Some(invalid) = bare.chars().find(|c| !is_allowed(*c)) {
         return Err(match invalid {
-            ',' | ';' => format!("it looks like a list; give each address by itself, and {EXPECTED_FORMAT}"),
+            ',' | ';' => format!("it looks like a list; give each address separately, and {EXPECTED_FORMAT}"),
             '=' => {
                 format!("{invalid:?} is not allowed in it; give the part behind it, and {EXPECTED_FORMAT}")
             }
@@ -253,7 +253,7 @@ mod tests {
             ("http://a:80/", "\"http\" is not the protocol there; write a:80"),
             ("a:7000/x", "'/' is not allowed in it"),
             ("a b:7000", "' ' is not allowed in it"),
-            ("a:7000,2=b:7000", "it looks like a list; give each address by itself"),
+            ("a:7000,2=b:7000", "it looks like a list; give each address separately"),
             ("2=b:7000", "'=' is not allowed in it; give the part behind it"),
             ("me@b:7000", "'@' is not allowed in it"),
             ("fe80::1", "write [fe80::1]:PORT"),

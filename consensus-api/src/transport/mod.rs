@@ -104,7 +104,7 @@ pub enum SendError {
     #[error("no address is known for this node")]
     UnknownPeer,
     /// The peer is known to be unreachable.
-    #[error("the peer is out of reach")]
+    #[error("the peer is unreachable")]
     Unreachable,
     /// The frame is larger than [`Transport::frame_bytes_max`].
     #[error("the frame is larger than the transport carries")]

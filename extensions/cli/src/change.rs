@@ -31,7 +31,7 @@ pub(crate) async fn execute(admin: &AdminClient, options: &Options) -> Result<()
                 if let Err(error) = promoted {
                     return Err(Failure::after_change(not_promoted(admin, *id, &error, options).await));
                 }
-                format!("Node {id} is a member with a vote.")
+                format!("Node {id} is a voter.")
             }
         }
         Command::Promote { id } => {

@@ -98,7 +98,7 @@ impl fmt::Display for StoreRefusal {
         if *known == StoreId::default() {
             return write!(
                 f,
-                "node {node} is no member of the cluster, so messages from its disk (store {found}) are refused; add it as a learner (if it \
+                "node {node} is not a member of the cluster, so messages from its disk (store {found}) are refused; add it as a learner (if it \
                 was to be an initial member, the others were started with another list of them)"
             );
         }
@@ -106,7 +106,7 @@ impl fmt::Display for StoreRefusal {
             f,
             "node {node} is known by another disk (store {known}) than the one it runs on (store {found}), which was \
             wiped or is a copy, so its messages are refused; bring the old disk back, or remove node {node} and add it again (in quarantine it \
-            comes back by itself)"
+            is readmitted automatically)"
         )
     }
 }

@@ -120,7 +120,7 @@ impl fmt::Display for Utc {
 #[non_exhaustive]
 pub enum BackupError {
     /// The file is not a backup, or its first bytes are damaged.
-    #[error("this is no backup, or its first bytes are damaged: it does not begin as one")]
+    #[error("this is not a backup, or its header is damaged")]
     NotABackup,
     /// The backup has a newer format.
     #[error(

@@ -146,7 +146,7 @@ fn read_fuzzed_description_never_panics() {
 #[test]
 fn read_foreign_file_or_newer_format_names_cause() {
     let error = read(b"PK\x03\x04").expect_err("a zip file").to_string();
-    assert!(error.contains("this is no backup"), "{error}");
+    assert!(error.contains("this is not a backup"), "{error}");
     let (mut file, _) = write(&info(0), &[]);
     file[8] = 2;
     let crc = crc32c::crc32c(&file[..16]);

@@ -254,7 +254,7 @@ fn read_block(file: &dyn File, at: u64, salt: u64, number: u64, len: usize) -> i
 
 fn damaged(file: PathBuf, offset: u64, problem: &str) -> StorageError {
     let problem = format!(
-        "{problem}; a node replaces this file by itself: from its state while it runs, or from another member when it starts"
+        "{problem}; a node replaces this file automatically: from its state while it runs, or from another member when it starts"
     );
     StorageError::Corrupt { file, offset, problem }
 }

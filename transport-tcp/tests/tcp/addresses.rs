@@ -70,7 +70,7 @@ async fn unknown_host_name_is_logged_once() {
     let tcp = listen().await.with_peers(1, [(2, NAME)]).with_config(config);
     let mut a = Member::attach(tcp.with_resolver(MockResolver::default()), &identity(1));
     a.until(&TransportEvent::Unreachable(NodeId(2))).await;
-    let lines = || lines_with(&["out of reach", NAME]);
+    let lines = || lines_with(&["peer is unreachable", NAME]);
     while lines() == 0 {
         sleep(Duration::from_millis(5)).await;
     }

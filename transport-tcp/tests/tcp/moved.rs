@@ -105,6 +105,6 @@ async fn peer_outage_and_recovery_are_logged_once() {
     let b = crate::reconnects::listen_again(dead_at).await;
     let _b = Member::start(b, &identity(2), &[(1, at_a)], config);
     a.until(&TransportEvent::Connected(NodeId(2))).await;
-    assert_eq!((lines("out of reach"), lines("reconnected")), (1, 1));
+    assert_eq!((lines("peer is unreachable"), lines("reconnected")), (1, 1));
     assert_eq!(a.tcp.peers()[0].refusal, None);
 }

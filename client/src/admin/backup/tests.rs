@@ -183,7 +183,7 @@ async fn restore_slow_node_sends_heartbeats() {
     let ((), first, second, ()) = join!(restoring, first, second, passing);
     assert_eq!([&first, &second].map(Result::is_ok).iter().filter(|is_ok| **is_ok).count(), 1);
     let refused = first.and(second).unwrap_err().to_string();
-    assert!(refused.contains("this is no backup"), "{refused}");
+    assert!(refused.contains("this is not a backup"), "{refused}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -85,7 +85,7 @@ async fn json_error_of_restore_reports_whether_it_may_have_happened() {
     ];
     let [refusing, agreeing, dying] = [&refuses, &agrees, &dies].map(|node| node.local_addr().to_string());
     tokio::spawn(refuses.restore(async |_| Err::<(), _>(BackupError::NotABackup)));
-    assert_eq!(json_error(&refusing, &restore, "this is no backup").await, (1, false));
+    assert_eq!(json_error(&refusing, &restore, "this is not a backup").await, (1, false));
 
     tokio::spawn(accept_backup(agrees));
     assert_eq!(

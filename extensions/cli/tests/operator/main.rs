@@ -129,7 +129,7 @@ async fn status_and_membership_commands_succeed() {
     assert_eq!((code, json.as_array().unwrap().len()), (0, 3));
     assert_eq!(json[0]["status"]["node"], "1");
 
-    assert_eq!(run("add 4 127.0.0.1:7004").await, (0, "Node 4 is a member with a vote.\n".to_owned()));
+    assert_eq!(run("add 4 127.0.0.1:7004").await, (0, "Node 4 is a voter.\n".to_owned()));
     assert_eq!(run("transfer 4").await, (0, "Node 4 leads.\n".to_owned()));
     run_until(&endpoints, "wait", "No problems.").await;
     assert_eq!(run("remove 1").await.0, 0);

@@ -116,7 +116,7 @@ async fn replace_third(
     third.node.shutdown().await;
     run_until(&first.endpoint(), "remove 3 --yes", "no longer a member").await;
     *third = Member::start(3, links, config, faults).await;
-    run_until(&first.endpoint(), "add 3 127.0.0.1:7003", "with a vote").await;
+    run_until(&first.endpoint(), "add 3 127.0.0.1:7003", "is a voter").await;
 }
 
 #[tokio::test]
@@ -290,7 +290,7 @@ async fn stopped_wiped_and_removed_member_is_a_problem_until_it_is_added() {
     let [first, _, third] = &members;
     run_until(&first.endpoint(), "remove 3 --yes", "no longer a member").await;
     third.assert_shows(ProblemKind::Removed, "was removed from the cluster").await;
-    run_until(&first.endpoint(), "add 3 127.0.0.1:7003", "with a vote").await;
+    run_until(&first.endpoint(), "add 3 127.0.0.1:7003", "is a voter").await;
     third.assert_clears(ProblemKind::Removed).await;
 }
 

@@ -143,11 +143,7 @@ fn runbook_under_load_loses_no_acknowledged_write() {
     );
 
     deployment.start("counters", 4, &["join"]);
-    deployment.quorate(
-        &[1, 2, 3],
-        &format!("add 4 {}", deployment.address(4)),
-        "Node 4 is a member with a vote.",
-    );
+    deployment.quorate(&[1, 2, 3], &format!("add 4 {}", deployment.address(4)), "Node 4 is a voter.");
 
     for path in ["/", "/status.json", "/metrics"] {
         let refused = deployment.page(path, "");
@@ -170,11 +166,7 @@ fn runbook_under_load_loses_no_acknowledged_write() {
     }
     deployment.quorate(&[1, 3, 4], "remove 2 --yes", "");
     deployment.start("counters", 5, &["join"]);
-    deployment.quorate(
-        &[1, 3, 4],
-        &format!("add 5 {}", deployment.address(5)),
-        "Node 5 is a member with a vote.",
-    );
+    deployment.quorate(&[1, 3, 4], &format!("add 5 {}", deployment.address(5)), "Node 5 is a voter.");
 
     let before = runtime.block_on(async { deployment.client("counters").query(&()).await.unwrap() });
     deployment.quorate(&[1, 3, 4], "backup counters.backup", "");
@@ -227,7 +219,7 @@ fn recovery_and_restore_need_no_support_from_service() {
         deployment.start(cluster, 1, &[]);
         for id in [2, 3] {
             deployment.start(cluster, id, &["join"]);
-            deployment.quorate(&[1], &format!("add {id} {}", deployment.address(id)), "with a vote");
+            deployment.quorate(&[1], &format!("add {id} {}", deployment.address(id)), "is a voter");
         }
         deployment.kill(1, "-TERM");
         assert_eq!(add(&deployment, cluster, 100), count + 100);

@@ -107,7 +107,7 @@ fn absence(health: &Health, member: &MemberHealth, broken: &Pairs) -> Option<Con
                 Some((kind, reason)) => Condition::warning(*kind, reason, ""),
                 None => Condition::warning(
                     ProblemKind::MemberUnreachable,
-                    format!("node {node}{at} is out of reach"),
+                    format!("node {node}{at} is unreachable"),
                     "start it there, or check the network",
                 ),
             })
@@ -183,7 +183,7 @@ fn no_leader(health: &Health, broken: &Pairs) -> Option<Condition> {
             voters.clone().count() - running.len(),
             voters.count()
         );
-        let remedy = "start the missing voters, or restore the network. If their disks are lost for good, recover the cluster from a \
+        let remedy = "start the missing voters, or restore the network. If their disks are permanently lost, recover the cluster from a \
                       surviving member with `quorate recover`, or restore a backup";
         return error(&cause, remedy);
     }

@@ -164,7 +164,7 @@ fn problems_in(status: &Status, now: LogTime) -> Vec<Problem> {
         own(Condition::warning(
             ProblemKind::SnapshotFailed,
             cause,
-            "remove the cause; the node retries by itself",
+            "remove the cause; the node retries automatically",
         ))
     });
     removed.into_iter().chain(refused).chain(snapshot).collect()

@@ -178,7 +178,7 @@ fn warn_of_other_members(summary: &LogSummary, initial_members: &Membership, war
             membership.members().map(|node| node.to_string()).collect::<Vec<_>>().join(", ")
         };
         warnings.push(format!(
-            "the members given ({}) differ from those in the log ({}); the log counts",
+            "the members given ({}) differ from those in the log ({}); the node uses the members in the log",
             ids(initial_members),
             ids(&in_log)
         ));

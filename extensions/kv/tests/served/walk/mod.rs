@@ -155,7 +155,7 @@ fn walk_replacing_a_member_and_losing_the_majority_loses_no_write() {
         let writer = start_listed(&mut site);
         if can_change_members() {
             site.start(4, &listed(&site, "join", 4, &[1, 2, 3]));
-            site.quorate(1, &format!("add 4 {}", site.address(4, 7000)), "with a vote");
+            site.quorate(1, &format!("add 4 {}", site.address(4, 7000)), "is a voter");
             site.quorate(1, "transfer 4", "Node 4 leads.");
             site.quorate(1, "remove 2 --yes", "no longer a member");
             site.terminate(2);
