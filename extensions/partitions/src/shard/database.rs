@@ -13,7 +13,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use consensus_api::database::{Database, ExportFn, LastError, Records, Transaction};
+use consensus_api::database::{Database, ExportFn, FIRST_RECORD_KEY, LastError, Records, Transaction};
 use consensus_api::{Failure, Index, LogTime};
 
 use crate::mutation::mutated;
@@ -73,9 +73,11 @@ pub(crate) fn open<S: Partition>(state: S, disk: Arc<dyn Disk<S>>) -> Result<Sha
     Ok(Handle(Arc::new(ShardDatabase { user, disk, usage, own: Mutex::new(own), published, changes })).view())
 }
 
-/// Returns true if the database of `state` has never received keys. The transaction of a shard's first step stores the head record.
+/// Returns true if the database of `state` has never been written. The transaction of a shard's first step stores the head record.
+/// The node's first record marks the database of any other group.
 pub(crate) fn is_unused<S: Partition>(state: &S) -> bool {
-    state.database().is_some_and(|user| matches!(user.record(HEAD_KEY), Ok(None)))
+    let lacks = |key| state.database().is_some_and(|user| matches!(user.record(key), Ok(None)));
+    lacks(HEAD_KEY) && lacks(FIRST_RECORD_KEY)
 }
 
 impl<S: Partition> DiskView<S> {
