@@ -169,14 +169,15 @@ fn check_snapshot(
 fn warn_of_other_members(summary: &LogSummary, initial_members: &Membership, warnings: &mut Vec<String>) {
     let newest = summary.memberships().last().and_then(|entry| Membership::decode(&entry.body).ok());
     let in_log = newest.or_else(|| summary.snapshot.as_ref().map(|mark| mark.membership.clone()));
-    // A node that waits to be added was given no members.
-    let differs = |in_log: &Membership| {
-        !initial_members.voters().is_empty() && !in_log.has_same_members(initial_members)
+    let ids = |membership: &Membership| {
+        let mut members: Vec<_> = membership.members().collect();
+        members.sort_unstable();
+        members.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
     };
+    // A node that waits to be added was given no members.
+    let differs =
+        |in_log: &Membership| !initial_members.voters().is_empty() && ids(in_log) != ids(initial_members);
     if let Some(in_log) = in_log.filter(differs) {
-        let ids = |membership: &Membership| {
-            membership.members().map(|node| node.to_string()).collect::<Vec<_>>().join(", ")
-        };
         warnings.push(format!(
             "the members given ({}) differ from those in the log ({}); the node uses the members in the log",
             ids(initial_members),
