@@ -101,7 +101,7 @@ async fn clients_reach_named_group_while_groups_are_added_and_removed() {
 
     let foreign = machines[0].listener.add_group(machines[1].replicas[1].clone());
     assert!(
-        matches!(&foreign, Err(Error::Refused { reason }) if reason.contains("not of node 2")),
+        matches!(&foreign, Err(Error::Refused { reason }) if reason.contains("not to node 2")),
         "{foreign:?}"
     );
     assert_eq!(json_error(&endpoints, "--group 9 members", "it does not serve group 9").await, (1, false));

@@ -199,7 +199,7 @@ fn apply_invalid_change_fails_with_remedy() {
         (&ranges, split(vec![1], 1), "no majority"),
         (&ranges, step(1, 2), "it is on 1, 2, 3; plan again"),
         (&ranges, step(1, 4), "there is no host 4; add it first"),
-        (&ranges, Change::Drain(NodeId(1)), "2 hosts are left for 3 copies"),
+        (&ranges, Change::Drain(NodeId(1)), "2 hosts are left for 3 replicas"),
         (&ranges, Change::RemoveHost(NodeId(1)), "drain it"),
         (&ranges, Change::AddHost { host: NodeId(4), address: "x".repeat(256) }, "addresses of 255 bytes"),
         (&Map::default(), Change::Drain(NodeId(1)), "no map yet"),
