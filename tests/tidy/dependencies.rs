@@ -48,7 +48,7 @@ const ALLOWED: [(&str, &[&str], &[&str]); 19] = [
     (
         "quorate-status-page",
         &["quorate-consensus-api", "quorate-credentials", "quorate-node", "quorate-partitions"],
-        &[],
+        &["quorate"],
     ),
     ("quorate-testkit", &["quorate-consensus-api", "quorate-node"], &[]),
     (
