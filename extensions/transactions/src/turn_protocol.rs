@@ -37,7 +37,7 @@ pub(crate) enum TurnAction {
 /// The response to a [`TurnRequest`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum TurnResponse {
-    /// The run has no turns on this host. The request had no other effect.
+    /// The host grants no turn for the key, or does not know the run. The request had no other effect.
     NoTurn,
     /// The turn has not begun within the timeout.
     Waiting,

@@ -84,6 +84,7 @@ impl Coordinator {
         deadline: Time,
     ) -> Result<Commit, Error> {
         let attempt = Attempt { name: name.clone(), number: self.roll() };
+        turns.last_attempt = Some(attempt.number);
         let after = self.now().max(self.time_upper_bound()?.unwrap_or_default());
         let proposal = Proposal { attempt, after, access_set, encoded_result };
         let decided = if turns.is_remote() {

@@ -85,10 +85,6 @@ impl Coordinator {
         timeout: Duration,
     ) -> Option<TurnResponse> {
         check_key(&key).ok()?;
-        // The client's knowledge of the queue is outdated. As for a local transaction, only a conflict starts a queue.
-        if !claim.has_conflicted && !self.queues.contains(&key) {
-            return None;
-        }
         // The timeout of a client's transaction is below `outcome_retention`.
         claim.duration = claim.duration.min(self.config.outcome_retention);
         let (now, timeout) = (self.clock.now(), timeout.min(self.config.lock_timeout));

@@ -22,6 +22,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use crate::coordinator::{BACKOFF_MAX, BACKOFF_MIN, Coordinator, locked};
+use crate::mutation::mutated;
 use crate::protocol::{Answer, Place, Query, QueueAction, Reply, Step, TicketUse, Write};
 use crate::route::Freshness;
 use crate::time::{sleep_until, within};
@@ -101,6 +102,12 @@ impl KeyQueues {
         let (grant, granted) = oneshot::channel();
         let state = &mut *locked(&self.state);
         if !state.by_key.contains_key(key) {
+            // Only a conflict starts a queue. Otherwise a key that 1 client writes repeatedly would keep its queue for ever.
+            let mut may_start = claim.has_conflicted;
+            may_start |= mutated("turns/any-waiter-starts-queue");
+            if !may_start {
+                return granted;
+            }
             state.unserved.push(key.clone());
             self.notify.notify_one();
         }

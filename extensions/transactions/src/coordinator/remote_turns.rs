@@ -15,7 +15,7 @@ use futures::FutureExt;
 use futures::channel::oneshot;
 use quorate_partitions::Error as RouteError;
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::coordinator::key_queue::{PendingCommit, RENEWALS_PER_TIMEOUT, Turn};
 use crate::coordinator::{Coordinator, Turns, locked};
@@ -34,12 +34,12 @@ const KEYS_MAX: usize = 1024;
 pub(super) struct RemoteQueues {
     /// The keys whose last request for a turn was granted. A write to such a key asks for a turn without trying to commit first.
     keys: Mutex<BTreeSet<Bytes>>,
-    waiting: Semaphore,
+    waiting: Arc<Semaphore>,
 }
 
 impl Default for RemoteQueues {
     fn default() -> Self {
-        Self { keys: Mutex::default(), waiting: Semaphore::new(WAITING_MAX) }
+        Self { keys: Mutex::default(), waiting: Arc::new(Semaphore::new(WAITING_MAX)) }
     }
 }
 
@@ -48,9 +48,9 @@ impl RemoteQueues {
         locked(&self.keys).contains(key)
     }
 
-    /// Waits until a further transaction may wait on a host. Returns at once unless the transaction `is_remote`.
-    pub(super) async fn permit(&self, is_remote: bool) -> Option<SemaphorePermit<'_>> {
-        if is_remote { self.waiting.acquire().await.ok() } else { None }
+    /// Waits until a further transaction may wait on a host.
+    pub(super) async fn permit(&self) -> Option<OwnedSemaphorePermit> {
+        self.waiting.clone().acquire_owned().await.ok()
     }
 
     fn record(&self, key: &Bytes, has_queue: bool) {
@@ -104,26 +104,26 @@ impl Coordinator {
         Some(RemoteRun { channel, runtime: Some(self.runtime.clone()) })
     }
 
-    /// Waits for the turn of `key`. Returns `None` if the transaction must continue without turns.
+    /// Waits for the turn of `key`. Returns `None` if the transaction should continue without that turn.
     pub(super) async fn take_remote_turn(
         &self,
         run: &RemoteRun,
         key: Bytes,
         started: Time,
         claim: Claim,
-    ) -> Option<Turn> {
+    ) -> Result<Option<Turn>, RouteError> {
         // The wait is short and repeated. Otherwise each dead client in the queue would get a turn, and block the key until its turn expired.
         let timeout = self.config.lock_timeout / RENEWALS_PER_TIMEOUT;
         let grant = loop {
             let age = self.clock.now().since(started);
             match run.channel.request(TurnAction::Take { key: key.clone(), claim, age, timeout }).await {
                 Ok(TurnResponse::Waiting) => {}
-                Ok(TurnResponse::Granted(grant)) => break Some(grant),
-                _ => break None,
+                Ok(TurnResponse::Granted(grant)) => break Ok(Some(grant)),
+                other => break other.map(|_| None),
             }
         };
-        self.remote_queues.record(&key, grant.is_some());
-        let Grant { ticket, value, pending } = grant?;
+        self.remote_queues.record(&key, matches!(grant, Ok(Some(_))));
+        let Some(Grant { ticket, value, pending }) = grant? else { return Ok(None) };
         // The signal sends its request only if the transaction waits for it.
         let channel = run.channel.clone();
         let is_valid = async move {
@@ -133,7 +133,7 @@ impl Coordinator {
         let pending =
             pending.map(|written| Arc::new(PendingCommit { written, sent: committed.clone(), committed }));
         let (expires, handoff) = (self.clock.now() + claim.duration, oneshot::channel().0);
-        Some(Turn { ticket, expires, value, pending: pending.into_iter().collect(), handoff })
+        Ok(Some(Turn { ticket, expires, value, pending: pending.into_iter().collect(), handoff }))
     }
 
     /// Runs a commit attempt on the host that holds the transaction's turns, and gives up the turns.

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use consensus_api::Time;
 use futures::channel::oneshot;
 use futures::future::join_all;
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::coordinator::key_queue::{PendingCommit, Turn, signal};
 use crate::coordinator::remote_turns::RemoteRun;
@@ -34,7 +35,11 @@ pub(crate) struct Turns {
     pub(super) held: Vec<Turn>,
     /// The host that has granted `held`, in a remote table.
     pub(super) remote: Option<RemoteRun>,
+    /// The right to wait on a host. It is kept after a conflict, so that younger transactions do not overtake the retry.
+    permit: Option<OwnedSemaphorePermit>,
     conflicts: u32,
+    /// The number of the last commit attempt.
+    pub(super) last_attempt: Option<u64>,
     /// True if the last run did not try to commit, because a key that it wrote has a queue.
     is_diverted: bool,
     /// True after a conflict during a turn. The transaction then leaves the pipeline, and keeps its turns until it has committed.
@@ -99,6 +104,7 @@ impl Turns {
     /// Gives up all turns.
     pub(crate) fn release(&mut self) {
         self.wanted.clear();
+        self.permit = None;
         self.release_held();
     }
 
@@ -173,11 +179,15 @@ impl Coordinator {
         }
     }
 
+    /// Returns true if this coordinator knows of a queue for `key`.
+    pub(crate) fn has_queue(&self, key: &Bytes) -> bool {
+        self.queues.contains(key) || self.remote_queues.contains(key)
+    }
+
     /// Fails with [`Error::Conflict`] if a run has written a key that is known to have a queue, and holds no turn for the key. The
     /// partition would reject the commit.
     pub(crate) fn check_queues(&self, turns: &mut Turns, accesses: &[Access]) -> Result<(), Error> {
-        let has_queue = |key| self.queues.contains(key) || self.remote_queues.contains(key);
-        for access in accesses.iter().filter(|it| it.write.is_some() && has_queue(&it.key)) {
+        for access in accesses.iter().filter(|it| it.write.is_some() && self.has_queue(&it.key)) {
             turns.is_diverted |= turns.want(&access.key, true);
         }
         if turns.is_diverted { Err(Error::Conflict) } else { Ok(()) }
@@ -220,7 +230,12 @@ impl Coordinator {
         let freshness = if is_repeated { Freshness::Linearizable } else { Freshness::Any };
         let candidates = probes.iter().filter(|probe| probe.is_write || is_repeated).cloned();
         let groups: ByGroup<Vec<Probe>> = self.by_group(candidates, |probe| &probe.key).unwrap_or_default();
-        let query = |(_, probes)| self.query(Query::Contended(probes), freshness, self.short_deadline());
+        let mut attempt = turns.last_attempt;
+        if mutated("turns/own-lock-is-contention") {
+            attempt = None;
+        }
+        let query =
+            |(_, probes)| self.query(Query::Contended { probes, attempt }, freshness, self.short_deadline());
         for answer in join_all(groups.into_iter().map(query)).await {
             let Ok(Answer::Contended { queued, changed }) = answer else { continue };
             for key in queued.iter().chain(changed.iter().filter(|_| is_repeated)).take(QUEUED_KEYS_MAX) {
@@ -232,28 +247,34 @@ impl Coordinator {
         }
     }
 
-    /// Gives up the held turns, and waits for all wanted turns in key order. Returns false if the transaction must continue without turns.
+    /// Gives up the held turns, and waits for all wanted turns in key order. Skips the keys whose queue has ended or is unusable. Returns
+    /// false if the transaction must continue without turns.
     async fn take_turns(&self, turns: &mut Turns, deadline: Time) -> Result<bool, Error> {
         turns.release_held();
         let duration = self.config.lock_timeout + turns.run_time_max.saturating_mul(2);
         let (has_conflicted, started) = (turns.conflicts > 0, deadline - self.config.request_deadline);
         turns.remote = turns.wanted.keys().next().and_then(|key| self.begin_remote_run(key));
         let take_all = async {
-            let _permit = self.remote_queues.permit(turns.is_remote()).await;
+            if turns.is_remote() && turns.permit.is_none() {
+                turns.permit = self.remote_queues.permit().await;
+            }
             for (key, is_writer) in turns.wanted.clone() {
                 let claim = Claim { is_writer, has_conflicted, duration };
                 let turn = match &turns.remote {
-                    Some(run) => self.take_remote_turn(run, key, started, claim).await,
+                    Some(run) => self.take_remote_turn(run, key.clone(), started, claim).await.ok()?,
                     None => self.queues.push(&key, started, claim).await.ok(),
                 };
-                turns.held.push(turn?);
+                match turn {
+                    Some(turn) => turns.held.push(turn),
+                    None => _ = turns.wanted.remove(&key),
+                }
             }
-            Some(())
+            turns.held.first().map(drop)
         };
-        let holds_all = within(&*self.clock, deadline, take_all).await.ok_or(Error::Conflict)?.is_some();
-        if !holds_all {
+        let holds_any = within(&*self.clock, deadline, take_all).await.ok_or(Error::Conflict)?.is_some();
+        if !holds_any {
             turns.release();
         }
-        Ok(holds_all)
+        Ok(holds_any)
     }
 }

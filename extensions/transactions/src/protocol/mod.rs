@@ -316,7 +316,12 @@ pub enum Query {
     /// To the primary: asks for the ranges that the secondaries of an unsettled commit may have locked.
     PreparedRanges(TransactionName),
     /// Asks which keys of a failed attempt are contended.
-    Contended(Vec<Probe>),
+    Contended {
+        /// The accesses.
+        probes: Vec<Probe>,
+        /// The number of the transaction's last attempt. Its locks may not be released yet, and are not contention.
+        attempt: Option<u64>,
+    },
     /// Asks for the place of a ticket.
     Place {
         /// The key of the queue.
@@ -349,7 +354,7 @@ impl Query {
             | Self::MoreLeftovers { key, .. }
             | Self::Place { key, .. }
             | Self::Usage { key, .. } => (slice::from_ref(key), &[]),
-            Self::Contended(probes) => (&[], probes),
+            Self::Contended { probes, .. } => (&[], probes),
         };
         keys.iter().chain(probes.iter().map(|probe| &probe.key))
     }

@@ -49,8 +49,9 @@ impl Locks {
         locks.iter().filter(move |lock| conflicts_with_readers || lock.write.is_some())
     }
 
-    pub(super) fn is_locked_against(&self, key: &Bytes, is_write: bool) -> bool {
-        self.conflicting_locks(key, is_write).next().is_some()
+    /// Returns true if a lock conflicts with a read or a write of `key`. Ignores the attempt with the number `ignored`.
+    pub(super) fn is_locked_against(&self, key: &Bytes, is_write: bool, ignored: Option<u64>) -> bool {
+        self.conflicting_locks(key, is_write).any(|lock| Some(lock.holder.number) != ignored)
     }
 
     /// Returns a lock of another attempt that conflicts with a read or a write of `key`.

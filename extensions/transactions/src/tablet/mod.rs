@@ -333,7 +333,7 @@ impl Queryable for Tablet {
                 let ranges = || self.prepared_ranges.get(&name).cloned().unwrap_or_default();
                 Answer::PreparedRanges(self.outcomes.is_unsettled(&name).then(ranges))
             }
-            Query::Contended(probes) => self.contended(probes),
+            Query::Contended { probes, attempt } => self.contended(probes, attempt),
             Query::Place { key, ticket } => Answer::Place(self.queues.place(&key, ticket)),
             Query::Usage { now, .. } => Answer::Usage(self.usage(now)),
             Query::Locks(_) => Answer::Locks(self.lock_records(None, LISTED_LOCKS_MAX + 1)),

@@ -140,12 +140,12 @@ impl Tablet {
     }
 
     /// Returns the keys of a failed attempt that would fail it again.
-    pub(super) fn contended(&self, probes: Vec<Probe>) -> Answer {
+    pub(super) fn contended(&self, probes: Vec<Probe>, attempt: Option<u64>) -> Answer {
         let (mut queued, mut changed) = (Vec::new(), Vec::new());
         for Probe { key, read, is_write } in probes {
             if self.queues.rejects(&key, is_write, &[]) {
                 queued.push(key);
-            } else if self.has_changed(&key, read) || self.locks.is_locked_against(&key, is_write) {
+            } else if self.has_changed(&key, read) || self.locks.is_locked_against(&key, is_write, attempt) {
                 changed.push(key);
             }
         }

@@ -43,7 +43,7 @@ const ON_THE_MODEL: [Bug; 28] = [
 ];
 
 /// Bugs that random runs rarely expose, each with a test that does.
-const IN_SCRIPTS: [(&str, fn()); 33] = [
+const IN_SCRIPTS: [(&str, fn()); 35] = [
     ("backup/history-not-held", super::backups::backup_slower_than_history_retention_is_consistent),
     ("backup/page-at-current-time", super::backups::backup_slower_than_history_retention_is_consistent),
     ("coordinator/lagging-replica-awaited", lagging::stale_lock_on_lagging_replica_blocks_no_transaction),
@@ -56,6 +56,8 @@ const IN_SCRIPTS: [(&str, fn()); 33] = [
     ("table/read-only-phantoms-unchecked", scans::insert_conflicts_with_scan_only_within_scanned_range),
     ("transaction/scan-not-repeatable", scans::insert_after_scan_is_invisible_to_later_reads_of_the_run),
     ("turns/nobody-queues", contention::hot_key_with_120_clients_is_fair_and_not_slower_than_1_client),
+    ("turns/any-waiter-starts-queue", contention::second_key_without_contention_loses_its_queue),
+    ("turns/own-lock-is-contention", contention::hot_key_with_private_second_keys_queues_only_for_hot_key),
     ("outcomes/floor-stays", scripted::outcome_is_available_on_any_host_until_name_expires),
     ("outcomes/unsettled-commit-expires", scripted::acknowledged_commit_is_visible_in_every_partition),
     ("route/split-ignored", lagging::transaction_across_split_with_stalled_map_commits),

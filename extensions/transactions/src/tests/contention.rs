@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures::future::{join_all, select};
+use futures::future::{Either, join_all, select};
 
 use super::faulty_route::Mechanism;
 use super::progress::{HOT, abandon_ticket, increment};
@@ -105,6 +105,17 @@ fn assert_fair(results: &[Ended], clients: u64) {
     assert!(all(0).max() < all(3).min());
 }
 
+/// Asserts that no other client has finished more than 2 transactions during any later transaction of a client.
+fn assert_round_robin(results: &[Ended], clients: u64) {
+    for client in 0..clients {
+        let ends: Vec<usize> = (0..results.len()).filter(|at| results[*at].0 == client).collect();
+        for two in ends.windows(2) {
+            let count = |other| results[two[0]..two[1]].iter().filter(|it| it.0 == other).count();
+            assert!((0..clients).map(count).max() <= Some(2), "client {client} was overtaken");
+        }
+    }
+}
+
 #[test]
 fn hot_key_with_120_remote_clients_is_fair_and_not_slower_than_1_client() {
     for (tables, tasks) in [(120, 1), (1, 120)] {
@@ -115,8 +126,50 @@ fn hot_key_with_120_remote_clients_is_fair_and_not_slower_than_1_client() {
         let contended = results[479].2 / 480;
         println!("a transaction takes {alone:?} with 1 client, and {contended:?} with {tables} tables");
         assert!(contended <= alone);
-        assert_fair(&results, 120);
+        assert_round_robin(&results, 120);
+        // The excess transactions of 1 table are ordered by arrival. So a client that commits before the queue exists keeps that lead.
+        if tasks == 1 {
+            assert_fair(&results, 120);
+        }
     }
+}
+
+#[test]
+pub(super) fn hot_key_with_private_second_keys_queues_only_for_hot_key() {
+    let mut world = world(Backend::Raft);
+    let private = |client, _| vec![HOT.to_owned(), format!("z{client}")];
+    assert_eq!(assert_serial(&run_clients(&mut world, 24, 3, Duration::ZERO, private)), 72);
+    assert_eq!(assert_serial(&run_remote_clients(&mut world, 24, 1, 3, private)), 72);
+    assert!(!world.command_faults().mechanisms.contains(&Mechanism::TicketInPrepare));
+}
+
+#[test]
+pub(super) fn second_key_without_contention_loses_its_queue() {
+    let mut world = world(Backend::Raft);
+    let is_done = world.sim.call(1, async move |app, process| {
+        // Without reads, each transaction begins to commit before the previous ticket of "z" has been removed.
+        let write_both = async || {
+            let write = app.table.transact(async |t| t.put(HOT, 0_u64).and_then(|()| t.put("z", 0_u64)));
+            write.await.unwrap();
+        };
+        let second = async {
+            process.sleep(SECOND / 10).await;
+            join_all((0..6).map(|_| increment(&app.table, &process, &["z"], Duration::ZERO))).await;
+            assert!(app.table.coordinator().has_queue(&"z".into()));
+            write_both().await;
+            write_both().await;
+        };
+        // These transactions are slow, so the queue of "z" ends while the client waits for the first key.
+        let other = async |_| {
+            for _ in 0..1000 {
+                increment(&app.table, &process, &[HOT], SECOND / 100).await.unwrap();
+            }
+        };
+        let others = join_all((0..4).map(other));
+        matches!(select(pin!(second), others).await, Either::Left(_))
+    });
+    assert_eq!(is_done, Some(true));
+    assert!(!world.command_faults().mechanisms.contains(&Mechanism::TicketInPrepare));
 }
 
 #[test]
