@@ -324,7 +324,7 @@ mod tests {
             twice.is_err_and(|message| message.contains("names member 2 twice, at b:7000 and at c:7000"))
         );
         let others = node(4, &["1=a:7000,2=b:7000"]).expect("each entry is valid");
-        assert!(others.members(false).is_err_and(|message| message.contains("does not name member 4")));
+        assert!(others.members(false).is_err_and(|message| message.contains("does not name this member, 4")));
         assert!(others.members(true).is_ok(), "a member that joins is in no list yet");
     }
 }

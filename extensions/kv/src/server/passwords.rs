@@ -281,7 +281,7 @@ mod tests {
             (&b"\r\n"[..], "it is empty"),
             (b"one\naccept: \n", "it is empty"),
             (b"one\ntwo", "more than one line"),
-            (b"\xff\xfes\0e\0", "no text in UTF-8"),
+            (b"\xff\xfes\0e\0", "not UTF-8 text"),
             (b"s\0e\0", "more than one line"),
         ] {
             assert!(saved(bytes).is_err_and(|message| message.contains(words)), "{bytes:?}");
