@@ -287,6 +287,14 @@ fn assert_events_arrived_in_order(calls: &Calls) {
 }
 
 async fn assert_replicas_are_equal(cluster: &Cluster) {
+    // Each member publishes its client address after its start. That write must not fall between the reads below.
+    let unpublished = vec![Statement::new("SELECT id FROM quorate_members WHERE client_address IS NULL")];
+    let published = async {
+        while !cluster.client([1]).query(&unpublished).await.unwrap().unwrap()[0].rows.is_empty() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), published).await.unwrap();
     let tables =
         ["accounts", "transfers", "alarms", "quorate_members", "quorate_rejected", "sqlite_sequence"];
     let query = tables.map(|table| Statement::new(format!("SELECT * FROM {table}"))).to_vec();
