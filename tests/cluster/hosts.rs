@@ -13,6 +13,7 @@ use quorate::engine::Engine;
 use quorate::host::{GroupId, SharedFileLog};
 use quorate::local::{LocalNetwork, MemoryLog, SharedMemoryLog};
 use quorate::machine::Index;
+use quorate::transport::ConnectionState;
 use quorate::{Error, FileLog, Host, Node, NodeConfig, ReadLevel, StartError, Tcp};
 use tests::sum::Sum;
 use tests::wait_while;
@@ -82,6 +83,25 @@ pub(crate) async fn groups_sharing_port_and_log_stay_isolated_across_restart<E: 
         join_all(hosts.iter().map(Host::shutdown)).await;
         assert!(groups.iter().flatten().all(|node| node.status().stopped.is_some()));
     }
+}
+
+pub(crate) async fn group_0_started_after_connections_records_addresses<E: Engine>() {
+    let directory = tempfile::tempdir().unwrap();
+    let hosts = real_hosts::<E>(directory.path()).await;
+    let open_connections = |host: &Host<E>| {
+        host.status().connections.iter().filter(|it| it.reach == ConnectionState::Open).count()
+    };
+    wait_while(|| hosts.iter().any(|host| open_connections(host) < 2)).await;
+    // Once another group has a leader, the hosts have handled their connection events.
+    sum(&group(&hosts, 1)[0]).await;
+
+    let members = group(&hosts, 0);
+    let lacks_address = |(host, member): (&Host<E>, &Node<Sum>)| {
+        let membership = member.status().membership;
+        host.status().connections.iter().any(|it| membership.address(it.peer) != Some(&*it.address))
+    };
+    let recorded = wait_while(|| hosts.iter().zip(&members).any(lacks_address));
+    tokio::time::timeout(Duration::from_secs(60), recorded).await.expect("the leader records all addresses");
 }
 
 pub(crate) async fn idle_groups_quiesce_and_wake_on_request<E: Engine>() {

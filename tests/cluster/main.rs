@@ -41,6 +41,7 @@ tests::on_every_engine! { tests::mount:
         idle_groups_quiesce_and_wake_on_request needs Leader,
         quiescent_group_removal_after_replica_failure_is_refused needs MembershipChange,
         host_heartbeat_does_not_confirm_stopped_replica needs MembershipChange,
+        group_0_started_after_connections_records_addresses needs MembershipChange,
         host_with_damaged_log_does_not_bootstrap_group,
         group_restarts_only_after_stop_or_removal,
         standalone_node_is_member_of_group_0,

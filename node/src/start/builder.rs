@@ -324,6 +324,8 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         save_initial_state(&mut replica, &mut applier, &*snapshots, &fallback)?;
         transport.attach(&identity)?;
         replica.advertise(transport.advertised_address());
+        // A host may have connected before this replica starts, and sends it no event for those connections.
+        replica.connections_changed(clock.now(), &transport.peers());
         let parts = Parts {
             replica,
             applier,

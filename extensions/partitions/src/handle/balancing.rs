@@ -18,7 +18,7 @@ impl<S: Partition> Partitions<S> {
     /// [`Error::Unavailable`] if this host has no map yet. [`Error::Stopped`] if it has stopped.
     pub async fn report(&self) -> Result<Report, Error> {
         let (_, mut report) = collect(&self.running.router, true).await?;
-        // The map's membership may lack the address of an initial host, but each host knows its own address.
+        // The map's membership lacks the address of an initial host until another host has confirmed it.
         if let Some(own) =
             report.hosts.iter_mut().find(|host| host.id == self.id() && host.address.is_empty())
         {
