@@ -308,7 +308,7 @@ pub enum StorageError {
 /// Returns the remedy for a file with the unsupported format version `found`.
 fn version_remedy(found: u32, oldest: u32, supported: u32) -> String {
     if found < oldest {
-        return format!("this program reads version {oldest} and later, use the one that wrote it");
+        return format!("this program reads version {oldest} and later, use the version that wrote the file");
     }
     format!("this program reads up to {supported}, use a newer one")
 }

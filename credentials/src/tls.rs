@@ -142,7 +142,7 @@ pub fn authorities(certificates: &[u8], remedy: &str) -> Result<Arc<RootCertStor
     for root in pem::certificates(certificates, "the authority's certificate")? {
         roots
             .add(root)
-            .map_err(|error| error_with_remedy("the authority's certificate is of no use", &error, remedy))?;
+            .map_err(|error| error_with_remedy("the authority's certificate is invalid", &error, remedy))?;
     }
     Ok(Arc::new(roots))
 }

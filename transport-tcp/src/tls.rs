@@ -290,7 +290,8 @@ impl Sources {
         let (certificate, key, authority) =
             (self.certificate.read()?, self.key.read()?, self.authority.read()?);
         let own_certificate = Certificate::parse(&certificate, &key, "the node's")?;
-        let authorities = tls::authorities(&authority, "give the one that signs the members' certificates")?;
+        let authorities =
+            tls::authorities(&authority, "give the authority that signs the members' certificates")?;
         let server = own_certificate.server(tls::callers(Arc::clone(&authorities), false)?, APPLICATION)?;
         let client = tls::caller(authorities, Some(&own_certificate), APPLICATION)?;
         let mut audit = CertificateAudit::default();

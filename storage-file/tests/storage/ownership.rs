@@ -108,5 +108,8 @@ fn newer_and_obsolete_format_versions_are_rejected() {
     assert!(matches!(newer, StorageError::Version { found: 7, supported: 6, .. }), "{newer}");
     let older = version_error(1, 1);
     assert!(matches!(older, StorageError::Version { found: 1, oldest: 2, .. }), "{older}");
-    assert!(older.to_string().ends_with("reads version 2 and later, use the one that wrote it"), "{older}");
+    assert!(
+        older.to_string().ends_with("reads version 2 and later, use the version that wrote the file"),
+        "{older}"
+    );
 }

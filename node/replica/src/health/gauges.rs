@@ -44,7 +44,7 @@ impl Health {
         ];
         let gauge = |name, help, value| HealthGauge { name, help, samples: vec![(Vec::new(), value)] };
         let tolerated = self.failures_tolerated().map_or(-1, |failures| to_value(failures as u64));
-        let help = "Further voters that may fail; -1 if less than a majority is fit.";
+        let help = "Further voters that may fail; -1 if less than a majority is healthy.";
         let mut gauges = vec![self.problem_gauge(), gauge("quorate_failures_tolerated", help, tolerated)];
         gauges.extend(
             plain.into_iter().filter_map(|(name, help, value)| Some(gauge(name, help, to_value(value?)))),

@@ -1,11 +1,11 @@
-//! [`RollbackGuard`]: detects that a member runs on an older state of its disk, with the other members as witnesses.
+//! [`RollbackGuard`]: detects that a member runs on an older state of its disk, from what the other members have seen.
 //!
 //! Votes, promises and acknowledgements assert a [`DurableState`]. Each node keeps, in memory, the highest state that it has seen of each
 //! peer's store. Each node also knows its own [`History`].
 //!
 //! 1. A node sends its history before its first engine message on a connection. A leader acknowledges no entries, so it repeats its history
 //!    while its log grows.
-//! 2. If the history does not explain the state that the witness has seen, the witness *suspects* the peer: it drops the peer's engine
+//! 2. If the history does not explain the state that the receiver has seen, the receiver *suspects* the node: it drops the node's engine
 //!    messages, and sends the seen state. It also sends that state on every new connection.
 //! 3. A node whose history explains that state responds with the history, which ends the suspicion. Any other node stops.
 //!
@@ -122,7 +122,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Records the state that an incoming engine message asserts. Returns whether the engine may get the message.
     #[inline]
-    pub(super) fn witness(&mut self, from: NodeId, store: StoreId, message: &E::Message) -> bool {
+    pub(super) fn record_asserted_state(
+        &mut self,
+        from: NodeId,
+        store: StoreId,
+        message: &E::Message,
+    ) -> bool {
         let now = self.cx.now;
         let peer = self.peer_with_store(from, store);
         if now < peer.suspected_until {
@@ -153,21 +158,21 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Handles the highest state that `witness` has seen of `store`. Stops this node if its history does not explain that state.
+    /// Handles the highest state that `peer` has seen of `store`. Stops this node if its history does not explain that state.
     #[cold]
-    pub(super) fn seen_state_received(&mut self, witness: NodeId, store: StoreId, body: Attachment) {
-        // The witness may have seen an earlier disk of this node.
+    pub(super) fn seen_state_received(&mut self, peer: NodeId, store: StoreId, body: Attachment) {
+        // The peer may have seen an earlier disk of this node.
         let Some(history) = self.rollback.history.filter(|_| store == self.cx.identity.store) else { return };
         let Some([seen]) = decode_states(body.into_bytes()) else {
-            return self.cx.warn(format!("node {witness} sent an invalid state of this node's disk"));
+            return self.cx.warn(format!("node {peer} sent an invalid state of this node's disk"));
         };
         if history.explains(seen) {
-            return self.send_history(witness);
+            return self.send_history(peer);
         }
         // No vote or acknowledgement may be sent from now on.
         self.cx.frames.clear();
         self.log.writes.drop_held();
-        self.stop(rollback_cause(self.cx.identity.node, history.recovered, witness, seen));
+        self.stop(rollback_cause(self.cx.identity.node, history.recovered, peer, seen));
     }
 
     /// Sends this node's history to `to`, after extending it to the durable commit index.
@@ -229,13 +234,13 @@ fn decode_states<const N: usize>(mut body: Bytes) -> Option<[DurableState; N]> {
 }
 
 /// Returns the stop cause for a node whose disk was rolled back.
-fn rollback_cause(node: NodeId, recovered: DurableState, witness: NodeId, seen: DurableState) -> String {
+fn rollback_cause(node: NodeId, recovered: DurableState, peer: NodeId, seen: DurableState) -> String {
     let describe = |DurableState { generation, index }| match index {
         Index::ZERO | Index(u64::MAX) => format!("term or ballot {}", generation.round),
         index => format!("entry {index} in term or ballot {}", generation.round),
     };
     format!(
-        "the disk of node {node} was rolled back, or is an outdated copy: node {witness} has seen it at {}, but it started at {}, so it has \
+        "the disk of node {node} was rolled back, or is an outdated copy: node {peer} has seen it at {}, but it started at {}, so it has \
          lost votes or acknowledged entries; do not start node {node} on this disk again: use the disk with its newest state, or remove node \
          {node}, empty its data directory and add it again",
         describe(seen),

@@ -263,7 +263,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         message: E::Message,
         attachment: Attachment,
     ) {
-        if !self.witness(from, store, &message) {
+        if !self.record_asserted_state(from, store, &message) {
             return;
         }
         if attachment.len() == 0 {

@@ -81,8 +81,11 @@ fn invalid_certificate_files_prevent_start() {
     let key_mismatch = "the node's certificate and private key do not fit";
     refused(["hollow", key, ca], &[key_mismatch, "give the key that the certificate was made for"]);
     refused([cert, "node-2-key.pem", ca], &[key_mismatch, "give the key that the certificate was made for"]);
-    let invalid_authority = "the authority's certificate is of no use";
-    refused([cert, key, "hollow"], &[invalid_authority, "give the one that signs the members' certificates"]);
+    let invalid_authority = "the authority's certificate is invalid";
+    refused(
+        [cert, key, "hollow"],
+        &[invalid_authority, "give the authority that signs the members' certificates"],
+    );
     let wrong_name = "the node's certificate is not for node-3.kv.quorate";
     let files = ["node-2.pem", "node-2-key.pem", ca];
     refused(files, &[wrong_name, "it needs that as a subject alternative DNS name"]);
