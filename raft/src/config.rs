@@ -10,6 +10,7 @@ options! {
     pub struct RaftConfig {
         /// The time that new voters have to catch up before the membership change is rolled back. The default allows for a large snapshot.
         /// A new voter that does not respond for 5 times the maximum election timeout aborts the change sooner.
+        /// A value below the maximum election timeout is raised to that timeout.
         catch_up_timeout: Duration = [10 min] in [100 ms ..],
         /// The leadership priority of this member. A leader transfers leadership to a voter with a higher priority once that voter has
         /// caught up.

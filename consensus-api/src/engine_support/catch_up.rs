@@ -72,6 +72,9 @@ impl CatchUp {
 
     /// Updates the progress of the future voters. Returns a member that has exceeded `timeout` or has stopped responding, if any.
     ///
+    /// A `timeout` below the maximum election timeout is raised to that value, because a member may report its progress only in its
+    /// responses to heartbeats.
+    ///
     /// `progress` returns a member's match index and the time of its last message. New rounds end at index `goal`.
     ///
     /// A member that has caught up waits for the other future voters. If the member stops responding meanwhile, it must catch up again,
@@ -85,7 +88,7 @@ impl CatchUp {
         (leader, current): (NodeId, &Membership),
         progress: impl Fn(NodeId) -> Option<(Index, Time)>,
     ) -> Option<NodeId> {
-        let began = self.began.0;
+        let (began, timeout) = (self.began.0, timeout.max(timing.election_timeout_max));
         let is_store_recorded = |member| current.store(leader).is_none() || current.store(member).is_some();
         for voter in &mut self.future_voters {
             let voter_progress = progress(voter.id);
@@ -213,6 +216,19 @@ mod tests {
         );
         assert_eq!(find_late_at(&mut catch_up.clone(), &current, 59_999, 50, 0), None);
         assert_eq!(find_late_at(&mut catch_up, &current, 60_000, 50, 0), Some(NEW));
+    }
+
+    #[test]
+    fn short_timeout_lasts_an_election_timeout() {
+        let (mut catch_up, current) = catch_up_of_node_4();
+        let timing = Timing::default();
+        let mut find_late = |after| {
+            let now = BEGIN + after;
+            let progress = |_| Some((Index(50), now));
+            catch_up.find_late((now, Index(200)), (&timing, timing.heartbeat), (LEADER, &current), progress)
+        };
+        assert_eq!(find_late(timing.election_timeout_max - timing.heartbeat), None);
+        assert_eq!(find_late(timing.election_timeout_max), Some(NEW));
     }
 
     #[test]
