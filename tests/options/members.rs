@@ -21,10 +21,10 @@ use tests::watched::Watched;
 
 const INITIAL_MEMBERS: u64 = 3;
 const WRITES: u64 = 30;
-/// The limit on writes, syncs and frames per second in an idle cluster, in addition to heartbeats.
+/// The limit on writes, syncs and frames per second in an idle cluster, in addition to heartbeats and health checks.
 const IDLE_OPERATIONS_PER_SECOND: u64 = 20;
-/// The frames per heartbeat interval: a request and a response from each member to each other member, as without a leader.
-const FRAMES_PER_HEARTBEAT: u64 = 2 * INITIAL_MEMBERS * (INITIAL_MEMBERS - 1);
+/// The frames per round of heartbeats or health checks: a request and a response from each member to each other member.
+const FRAMES_PER_ROUND: u64 = 2 * INITIAL_MEMBERS * (INITIAL_MEMBERS - 1);
 /// The maximum number of attempts at a membership change.
 const CHANGES_MAX: usize = 20;
 /// The segment size. It is small because the log zero-fills the next segment.
@@ -152,7 +152,13 @@ impl<'a, E: Engine> Cluster<'a, E> {
         let ([writes, frames], syncs) = (take_counts(), self.syncs() - synced);
         let idle_max = IDLE_OPERATIONS_PER_SECOND * idle_time.as_secs().max(1);
         let heartbeats = (idle_time.as_nanos() / heartbeat.as_nanos()) as u64 + 1;
-        if writes > idle_max || syncs > idle_max || frames > idle_max + heartbeats * FRAMES_PER_HEARTBEAT {
+        // tokio's timers have a resolution of 1 ms.
+        let health_checks = match self.options.health_interval {
+            Duration::ZERO => 0,
+            interval => (idle_time.as_millis() / interval.as_millis().max(1)) as u64,
+        };
+        let frames_max = idle_max + (heartbeats + health_checks) * FRAMES_PER_ROUND;
+        if writes > idle_max || syncs > idle_max || frames > frames_max {
             return Err(format!(
                 "{writes} writes, {syncs} syncs and {frames} frames within {idle_time:?} without requests"
             ));

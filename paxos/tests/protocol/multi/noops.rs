@@ -75,7 +75,9 @@ fn noop_range_is_limited_to_entries_per_frame() {
     let proposed = proposed_to_3(&mut cluster);
     let (ranges, entries): (Vec<_>, Vec<_>) = proposed.iter().partition(|packet| is_range(packet));
     assert!(ranges.iter().all(|packet| bytes(packet) == 69));
-    assert_eq!((ranges.len(), entries.len(), entries[0].entries.len()), (7, 1, 2));
+    assert_eq!(ranges.len(), 7);
+    let indexes = entries.iter().flat_map(|packet| &packet.entries).map(|entry| entry.index.0);
+    assert_eq!(indexes.collect::<Vec<_>>(), [100_000, 100_001]);
     let frame = FlowLimits::default().frame_bytes_max as u64 / 72;
     assert!(slots(&proposed).iter().all(|(first, last, _)| last - first < frame));
     assert_eq!(cluster.commit(3), 100_001);

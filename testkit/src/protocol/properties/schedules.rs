@@ -16,6 +16,8 @@ use crate::protocol::{Cluster, timing};
 
 const SEEDS: Range<u64> = 0..160;
 const MOVES: u32 = 4000;
+/// The time within which a cluster must make progress once the faults have stopped.
+const RECOVERY_SECONDS_MAX: u32 = 25;
 
 /// The probabilities of faults, in percent.
 #[derive(Clone, Copy, Debug)]
@@ -150,7 +152,7 @@ impl<E: Engine> Schedule<E> {
             self.cluster.slow_readers.remove(&id);
             self.cluster.load(id);
         }
-        for _ in 0..25 {
+        for _ in 0..RECOVERY_SECONDS_MAX {
             self.cluster.run(Duration::from_secs(1));
             for from in self.cluster.ids() {
                 for to in std::mem::take(&mut self.cluster.member_mut(from).snapshots_needed) {
@@ -168,6 +170,14 @@ impl<E: Engine> Schedule<E> {
         self.cluster.read(leader, u64::MAX);
         self.cluster.run(timing().heartbeat * 5);
         self.collect_outcomes();
+        // Without a leader, a proposal may wait for a backoff of several election timeouts.
+        for _ in 0..RECOVERY_SECONDS_MAX {
+            if E::CAPABILITIES.leader || self.pending_proposal().is_none() {
+                break;
+            }
+            self.cluster.run(Duration::from_secs(1));
+            self.collect_outcomes();
+        }
         let statuses = self.cluster.ids().into_iter().map(|id| self.cluster.engine(id).standing());
         let statuses: Vec<_> = statuses.collect();
         assert!(self.has_converged(), "seed {}: the logs do not converge: {statuses:?}", self.plan.seed);
@@ -195,13 +205,20 @@ impl<E: Engine> Schedule<E> {
             })
     }
 
+    /// Returns an accepted proposal that has no outcome yet.
+    fn pending_proposal(&self) -> Option<ProposalId> {
+        let members = || self.cluster.members.values();
+        let settled = members().flat_map(|member| &member.settled).map(|(generation, _)| *generation);
+        let newest = settled.chain(members().map(|member| member.given_up)).max().unwrap_or_default();
+        let commands = self.cluster.committed.values().filter(|entry| entry.kind == EntryKind::Commands);
+        let committed: BTreeSet<_> = commands.map(|entry| entry.proposal).collect();
+        let open = self.accepted.iter().filter(|(_, generation)| **generation >= newest);
+        open.map(|(proposal, _)| *proposal).find(|it| !committed.contains(it) && !self.forgotten.contains(it))
+    }
+
     /// Checks that every request has ended, with exactly one outcome.
     fn check_outcomes(&self) {
         let (seed, committed) = (self.plan.seed, &self.cluster.committed);
-        let members = || self.cluster.members.values();
-        let settled = || members().flat_map(|member| &member.settled);
-        let given_up = members().map(|member| member.given_up).max().unwrap_or_default();
-        let newest = settled().map(|(generation, _)| *generation).max().unwrap_or_default().max(given_up);
         let commands = committed.values().filter(|entry| entry.kind == EntryKind::Commands);
         let mut committed_proposals = BTreeSet::new();
         for entry in commands {
@@ -211,16 +228,12 @@ impl<E: Engine> Schedule<E> {
                 entry.proposal
             );
         }
-        for (proposal, generation) in &self.accepted {
-            let is_over = *generation < newest || self.forgotten.contains(proposal);
-            assert!(
-                committed_proposals.contains(proposal) || is_over,
-                "seed {seed}: {proposal:?} is left hanging"
-            );
+        if let Some(proposal) = self.pending_proposal() {
+            panic!("seed {seed}: {proposal:?} is left hanging");
         }
         let refused = self.refused.intersection(&committed_proposals).next();
         assert_eq!(refused, None, "seed {seed}: a refused proposal is committed");
-        for (generation, commit) in settled() {
+        for (generation, commit) in self.cluster.members.values().flat_map(|member| &member.settled) {
             let mut later = committed.range(commit.next()..);
             let keeps = later.all(|(_, entry)| entry.generation >= *generation);
             assert!(keeps, "seed {seed}: {generation} was settled at {commit}");
