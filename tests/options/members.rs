@@ -240,7 +240,7 @@ pub(crate) fn cluster_with_random_valid_options_works<E: Engine>() {
     let mut problems = Vec::new();
     for seed in seeds() {
         let mut random = Random::new(seed);
-        let (options, engine) = loop {
+        let (mut options, engine) = loop {
             let mut choose = |option, range| {
                 let value = random.one_in(4).then(|| drawn(&mut random, option, &range))?;
                 Some(if option == "window_entries_max" { value.min(RANDOM_WINDOW_MAX) } else { value })
@@ -250,6 +250,10 @@ pub(crate) fn cluster_with_random_valid_options_works<E: Engine>() {
                 break (options, engine);
             }
         };
+        // A run lasts for hundreds of heartbeat intervals, which may be hours. A health check in each millisecond would take too long.
+        if !options.health_interval.is_zero() {
+            options.health_interval = options.health_interval.max(options.heartbeat);
+        }
         problems.extend(problem::<E>(&format!("seed {seed}"), &options, &engine));
     }
     assert_none(&problems);
