@@ -181,12 +181,31 @@ impl<'a, S: Partition> Hosts<'a, S> {
         self.cluster.install([host], |id| self.command_line(id, &peers, "--join"))
     }
 
+    /// Waits until the planner has moved all partitions off `host`. Each move restarts the timeout, because splits keep adding partitions.
+    fn wait_until_drained(&self, host: NodeId) -> Result<()> {
+        let mut remaining = usize::MAX;
+        while remaining > 0 {
+            remaining = self.cluster.retry(&format!("a replica to leave host {host}"), || {
+                let map = self.map()?;
+                let placements = map.partitions().iter().filter_map(|it| map.placement(it.group));
+                let count = placements
+                    .filter(|it| it.hosts().iter().chain(it.leaving()).any(|it| *it == host))
+                    .count();
+                ensure!(count < remaining, "{map}");
+                Ok(count)
+            })?;
+        }
+        Ok(())
+    }
+
     fn replace_oldest_host(&self) -> Result<()> {
         let (oldest, successor) = oldest_and_successor(self.cluster)?;
         self.start_joining(successor)?;
         self.run(&format!("add-host {successor} {}", address(successor, PEER_PORT)))?;
         self.run(&format!("drain {oldest}"))?;
-        if !self.has_planner {
+        if self.has_planner {
+            self.wait_until_drained(NodeId(oldest))?;
+        } else {
             self.run("plan --run")?;
         }
         self.cluster.allow_exit(oldest);
