@@ -66,8 +66,7 @@ pub(crate) enum CloseReason {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(
-        "it read no replies for a minute while the shared reply buffer was full; make it read while it sends, or \
-         raise --answers-bytes-max"
+        "it read no replies for a minute; make it read while it sends, or raise --answers-bytes-max for long pipelines"
     )]
     Stalled,
     #[error("it did not complete the TLS handshake and authenticate within 10 s")]
@@ -112,8 +111,18 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
             match self.state {
                 State::Http => return Err(CloseReason::Http),
                 State::InputClosed | State::Closing if is_done => return Ok(close(self.from, self.to).await?),
-                _ => self.wait().await?,
+                _ => self.wait().await.map_err(|reason| self.close_reason(reason))?,
             }
+        }
+    }
+
+    /// Reports a timeout of the socket as a stall if replies are unread. Linux closes such a connection after `TCP_USER_TIMEOUT`.
+    fn close_reason(&self, reason: CloseReason) -> CloseReason {
+        match reason {
+            CloseReason::Io(error) if error.kind() == io::ErrorKind::TimedOut && !self.replies.is_empty() => {
+                CloseReason::Stalled
+            }
+            reason => reason,
         }
     }
 

@@ -92,11 +92,23 @@ fn invalid_log_filter_is_reported() {
     }
 }
 
-/// The client keeps sending, and never reads.
 #[test]
 #[ignore = "waits for a minute"]
 fn stalled_client_is_disconnected_and_logged() {
-    let cluster = Cluster::unstarted(&["--answers-bytes-max", "1MB"]);
+    assert_stall_is_logged(&["--answers-bytes-max", "1MB"], usize::MAX);
+}
+
+/// The replies fit into the shared budget, so the OS closes the connection.
+#[cfg(target_os = "linux")]
+#[test]
+#[ignore = "waits for a minute"]
+fn stalled_client_within_budget_is_logged() {
+    assert_stall_is_logged(&[], 32);
+}
+
+/// Sends `requests` requests whose replies have 1 MiB, and reads nothing.
+fn assert_stall_is_logged(options: &[&str], requests: usize) {
+    let cluster = Cluster::unstarted(options);
     let mut client = None;
     let flood = || {
         let stream = TcpStream::connect(("127.0.0.1", cluster.client_port(1)))
@@ -104,8 +116,9 @@ fn stalled_client_is_disconnected_and_logged() {
         let mut flooding = stream.try_clone().expect("the socket can be cloned");
         let word = "x".repeat(1 << 20);
         let request = format!("*2\r\n$4\r\nECHO\r\n${}\r\n{word}\r\n", word.len());
-        // Ends when the server disconnects the client.
-        let flood = thread::spawn(move || while flooding.write_all(request.as_bytes()).is_ok() {});
+        // Ends at the latest when the server disconnects the client.
+        let flood =
+            thread::spawn(move || (0..requests).all(|_| flooding.write_all(request.as_bytes()).is_ok()));
         client = Some((stream, flood));
     };
     let line = wait_for_log_line(&cluster, &mut cluster.command(1), "was disconnected", flood);
