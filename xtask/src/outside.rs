@@ -32,9 +32,11 @@ pub(crate) fn from_packages(project: &Project) -> Result<()> {
     let sh = project.shell()?;
     let directory = sh.create_temp_dir()?;
     let crates = directory.path();
-    cmd!(sh, "cargo package -q --workspace --no-verify --allow-dirty").run()?;
+    let published = || project.packages().iter().filter(|package| package.publish.is_none());
+    let selection = published().map(|package| format!("--package={}", package.name));
+    cmd!(sh, "cargo package -q {selection...} --no-verify --allow-dirty").run()?;
     let mut patches = "[patch.crates-io]\n".to_owned();
-    for package in project.packages().iter().filter(|package| package.name.starts_with("quorate")) {
+    for package in published() {
         let name = format!("{}-{}", package.name, package.version);
         let archive = project.target().join(format!("package/{name}.crate"));
         cmd!(sh, "tar -xzf {archive} -C {crates}").quiet().run()?;
