@@ -30,6 +30,8 @@ struct Members {
 
 impl Members {
     fn unstarted(options: &[&str]) -> Self {
+        // Building the program may take minutes, during which the backoff of a failed snapshot would outgrow the timeouts.
+        operator_tool();
         let files = Files::new();
         let secret = files.write("secret", "secret of the operators");
         let client_port = ["--client-listen", "{sessions}", "--client-admin-secret-file", &secret];
