@@ -227,7 +227,7 @@ mod tests {
             let progress = |_| Some((Index(50), now));
             catch_up.find_late((now, Index(200)), (&timing, timing.heartbeat), (LEADER, &current), progress)
         };
-        assert_eq!(find_late(timing.election_timeout_max - timing.heartbeat), None);
+        assert_eq!(find_late(timing.election_timeout_max.saturating_sub(timing.heartbeat)), None);
         assert_eq!(find_late(timing.election_timeout_max), Some(NEW));
     }
 
