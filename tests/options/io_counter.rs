@@ -1,13 +1,12 @@
-//! [`IoCounter`]: counts a cluster's operations on real disks and sockets.
+//! [`IoCounter`]: counts a cluster's operations on a simulated disk and on real sockets.
 
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use quorate::transport::Transport;
-use storage_file::disk::{Folder, RealFolder};
-use storage_file::faulty::{FaultPlan, Operation};
+use storage_file::disk::Folder;
+use storage_file::simulated::SimulatedDisk;
 use tests::proxy::Wire;
 use tests::watched::Watched;
 
@@ -24,19 +23,28 @@ pub(crate) struct Counts {
 }
 
 /// A source of directories, transports and proxies that count their operations.
-#[derive(Default)]
 pub(crate) struct IoCounter {
-    disks: FaultPlan,
-    /// The totals of `disks` and `relays` at the last call of `take`.
+    /// All clusters share a thread. On a busy real disk, the syncs of a starting node would block the other clusters for seconds.
+    disk: SimulatedDisk,
+    /// The totals of `disk` and `relays` at the last call of `take`.
     taken: Mutex<[u64; 4]>,
     frames: Arc<AtomicU64>,
     relays: Vec<Wire>,
 }
 
 impl IoCounter {
+    pub(crate) fn new() -> Self {
+        Self {
+            disk: SimulatedDisk::new(0),
+            taken: Mutex::default(),
+            frames: Arc::default(),
+            relays: Vec::new(),
+        }
+    }
+
     /// Opens a directory whose writes and syncs are counted.
-    pub(crate) fn directory(&self, path: &Path) -> Arc<dyn Folder> {
-        self.disks.over(Arc::new(RealFolder::open(path).expect("a directory")))
+    pub(crate) fn directory(&self, name: &str) -> Arc<dyn Folder> {
+        self.disk.folder(name)
     }
 
     /// Wraps `transport` so that its frames are counted.
@@ -57,14 +65,9 @@ impl IoCounter {
 
     /// Returns the counts since the last call.
     pub(crate) fn take(&self) -> Counts {
-        let count = |operation| self.disks.count(operation);
+        let disk = self.disk.counts();
         let [connections, bytes] = [0, 1].map(|at| self.relays.iter().map(|wire| wire.traffic()[at]).sum());
-        let now = [
-            count(Operation::Write),
-            count(Operation::Sync) + count(Operation::FolderSync),
-            connections,
-            bytes,
-        ];
+        let now = [disk.writes, disk.syncs + disk.folder_syncs, connections, bytes];
         let before = std::mem::replace(&mut *self.taken.lock().expect("nobody has panicked"), now);
         let [writes, syncs, connections, bytes] = std::array::from_fn(|at| now[at] - before[at]);
         Counts { writes, syncs, frames: self.frames.swap(0, Relaxed), bytes, connections }

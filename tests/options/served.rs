@@ -20,14 +20,16 @@ use crate::io_counter::IoCounter;
 use crate::values::{Choose, assert_none, ends};
 
 /// A state machine that counts the bytes of its commands. A query returns the count and a payload of the requested size.
+///
+/// The payloads are strings, because an unoptimised build is slow to serialise a `Vec<u8>`.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct ByteCounter(u64);
 
 impl StateMachine for ByteCounter {
-    type Command = Vec<u8>;
+    type Command = String;
     type Response = u64;
 
-    fn apply(&mut self, _at: ApplyContext, load: Vec<u8>) -> u64 {
+    fn apply(&mut self, _at: ApplyContext, load: String) -> u64 {
         self.0 += load.len() as u64;
         self.0
     }
@@ -37,10 +39,10 @@ impl StateMachine for ByteCounter {
 
 impl Queryable for ByteCounter {
     type Query = usize;
-    type Answer = (u64, Vec<u8>);
+    type Answer = (u64, String);
 
-    fn query(&self, bytes: usize) -> (u64, Vec<u8>) {
-        (self.0, vec![0; bytes])
+    fn query(&self, bytes: usize) -> (u64, String) {
+        (self.0, "x".repeat(bytes))
     }
 }
 
@@ -90,9 +92,8 @@ const HEARTBEAT: Duration = Duration::from_millis(50);
 
 /// Checks that a cluster serves a client and is idle afterwards. A node may instead refuse to start because of the frame size.
 async fn check_cluster<E: Engine>(configs: &Configs) -> Result<(), String> {
-    let dir = tempfile::tempdir().expect("a directory");
     let listeners = try_join_all((0..MEMBERS).map(|_| Tcp::listen("127.0.0.1:0"))).await.expect("free ports");
-    let mut io_counter = IoCounter::default();
+    let mut io_counter = IoCounter::new();
     let peers: Peers = (1_u64..)
         .zip(&listeners)
         .map(|(id, listener)| (id, io_counter.relay(listener.local_addr())))
@@ -100,8 +101,7 @@ async fn check_cluster<E: Engine>(configs: &Configs) -> Result<(), String> {
     let (mut nodes, ms) = (Vec::new(), Duration::from_millis);
     let config = NodeConfig::default().heartbeat(HEARTBEAT).election_timeout_min(ms(250));
     for (id, listener) in (1_u64..).zip(listeners) {
-        let log =
-            FileLog::open_in_with_config(io_counter.directory(&dir.path().join(id.to_string())), configs.log);
+        let log = FileLog::open_in_with_config(io_counter.directory(&id.to_string()), configs.log);
         let builder = Node::builder("options", id, 1..=MEMBERS, ByteCounter::default())
             .storage(log.map_err(|error| format!("the log does not open: {error}"))?)
             .transport(io_counter.transport(listener.with_peers(id, &peers).with_config(configs.tcp.clone())))
@@ -112,6 +112,12 @@ async fn check_cluster<E: Engine>(configs: &Configs) -> Result<(), String> {
             Err(error) if error.to_string().contains("frame") => return Ok(()),
             Err(error) => return Err(format!("the node does not start: {error}")),
         });
+    }
+    // With the maximum backoff, a client makes a single attempt. That attempt must not wait for the bootstrap.
+    for node in &nodes {
+        while node.read(|_| ()).await.is_err() {
+            sleep(HEARTBEAT).await;
+        }
     }
     let ports = nodes.iter().map(|node| configs.port.clone().open("127.0.0.1:0", node.clone()));
     let ports = try_join_all(ports).await.map_err(|error| format!("no port opens: {error}"))?;
@@ -127,7 +133,7 @@ async fn check_cluster<E: Engine>(configs: &Configs) -> Result<(), String> {
 
 /// Executes concurrent commands and a query, and checks the query's result.
 async fn serves(client: &Client<ByteCounter>) -> Result<(), String> {
-    let loads = COMMANDS.map(|bytes| vec![0; bytes]);
+    let loads = COMMANDS.map(|bytes| "x".repeat(bytes));
     for answered in join_all(loads.iter().map(|load| client.execute(load))).await {
         answered.map_err(|error| format!("a command fails: {error}"))?;
     }
