@@ -5,14 +5,17 @@
 //! pass, and the other members elect a leader.
 
 use std::cell::OnceCell;
+use std::convert::Infallible;
 use std::io::{self, Read, Write};
 use std::sync::mpsc::{Sender, channel};
 use std::thread::{self, ThreadId};
+use std::time::Duration;
 
 use quorate::machine::{Failure, Snapshot};
-use quorate::{ApplyContext, StateMachine};
+use quorate::{ApplyContext, Node, StateMachine};
 use tests::sum::Sum;
 use tokio::runtime::Handle;
+use tokio::time::sleep;
 
 /// A [`Sum`] or its snapshot. When another thread uses the value, virtual time stops until that thread exits.
 pub(crate) struct Awaited<T = Sum> {
@@ -81,6 +84,21 @@ impl StateMachine for Awaited {
     }
 }
 
+/// Checks after each `interval` whether `node` has applied its committed entries. Until it has, virtual time runs at the speed of real time.
+///
+/// [`Awaited`] stops the time only once a thread runs. A request could reach its deadline before the system has started that thread.
+pub(crate) async fn await_apply_threads(node: &Node<Awaited>, interval: Duration) -> Infallible {
+    const STEP: Duration = Duration::from_millis(1);
+    loop {
+        sleep(interval).await;
+        let commit = node.status().commit;
+        while node.status().applied < commit {
+            thread::sleep(STEP);
+            sleep(STEP).await;
+        }
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn virtual_time_waits_for_snapshot_threads() {
     let (state, snapshot) = (Awaited::new(), Awaited::new().snapshot());
@@ -90,7 +108,7 @@ async fn virtual_time_waits_for_snapshot_threads() {
         thread::spawn(move || {
             work();
             begins.send(()).unwrap();
-            thread::sleep(std::time::Duration::from_millis(50));
+            thread::sleep(Duration::from_millis(50));
             wake.send(()).unwrap();
         });
         begun.recv().unwrap();

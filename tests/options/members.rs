@@ -14,7 +14,7 @@ use storage_file::simulated::SimulatedDisk;
 use testkit::Random;
 use tokio::time::{sleep, timeout};
 
-use crate::awaited::Awaited;
+use crate::awaited::{Awaited, await_apply_threads};
 use crate::values::{Choose, ENDS, assert_none, drawn, ends, names, seeds};
 use tests::virtual_clock::{NEVER, VirtualClock};
 use tests::watched::Watched;
@@ -91,7 +91,10 @@ impl<'a, E: Engine> Cluster<'a, E> {
         for _ in 0..writes {
             self.written += 1;
             let node = &self.nodes[self.written as usize % self.nodes.len()];
-            let answered = timeout(NEVER / 2, node.propose(1)).await.map_err(|_| "a write times out")?;
+            let answered = tokio::select! {
+                answered = timeout(NEVER / 2, node.propose(1)) => answered.map_err(|_| "a write times out")?,
+                never = await_apply_threads(node, self.options.request_deadline / 4) => match never {},
+            };
             let response = answered.map_err(|error| format!("a write fails: {error}"))?;
             if response != self.written {
                 return Err(format!("{response} instead of {}", self.written));
