@@ -44,7 +44,8 @@ fn build(selection: &[&str]) -> PathBuf {
 /// Returns Cargo's arguments for the features of this build.
 fn same_features() -> Vec<&'static str> {
     let enabled = [
-        ("raft", cfg!(feature = "raft")),
+        // The tests of an extension enable no engine in this package.
+        ("raft", cfg!(any(feature = "raft", not(feature = "__engine")))),
         ("multi-paxos", cfg!(feature = "multi-paxos")),
         ("paxos", cfg!(feature = "paxos")),
         ("tcp", cfg!(feature = "tcp")),

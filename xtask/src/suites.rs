@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use cargo_metadata::camino::Utf8PathBuf;
 use xshell::{Shell, cmd};
 
-use crate::project::{Project, is_installed, set_default};
+use crate::project::{ENGINES, Project, is_installed, set_default};
 use crate::simulation::PROOF_SUITES;
 
 /// The suites that run on the engine that `QUORATE_ENGINE` names. Most other suites mount each test once for each engine.
@@ -143,12 +143,23 @@ pub(crate) fn ignored(project: &Project) -> Result<()> {
     Ok(())
 }
 
-/// Runs the tests of the library and of kv in a build with one engine, as most services have it.
+/// Runs the tests of the library, the examples and kv in a build with one engine, as most services have it.
 pub(crate) fn single_engine_build(project: &Project, engine: &str) -> Result<()> {
     let sh = project.shell()?;
     let features = format!("--features={engine},tcp,file,client,long");
-    let packages = ["--package=quorate", "--package=quorate-tests", "--package=quorate-kv"];
-    let arguments = [&packages[..], &["--no-default-features", &features]].concat();
-    run_tests(&sh, &arguments, Which::Default)?;
+    let packages =
+        ["--package=quorate", "--package=quorate-tests", "--package=quorate-kv", "--package=examples"];
+    let arguments = &[&packages[..], &["--no-default-features", &features]].concat();
+    let format = "{p} {f}";
+    let enabled = cmd!(sh, "cargo tree -q {arguments...} --prefix=none --format {format}").read()?;
+    let library = enabled.lines().find(|line| line.starts_with("quorate v")).context("no library")?;
+    let engines: Vec<_> = library.split([' ', ',']).filter(|name| ENGINES.contains(name)).collect();
+    ensure!(engines == [engine], "a dependency enables another engine: {library}");
+
+    // A test would build these programs within its timeout. The operators' program has all engines, so it needs a separate build.
+    cmd!(sh, "cargo build -q --profile test --package=quorate-cli --bin=quorate").run()?;
+    cmd!(sh, "cargo build -q --profile test {arguments...} --examples --tests").run()?;
+    sh.set_var("QUORATE_PROGRAMS", project.target().join("debug"));
+    run_tests(&sh, arguments, Which::Default)?;
     Ok(cmd!(sh, "cargo test -q --no-fail-fast {arguments...} --doc").run()?)
 }

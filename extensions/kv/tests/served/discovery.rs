@@ -5,9 +5,9 @@ mod restore;
 mod voters;
 
 use tests::engines::Needs;
-use tests::selected;
 
 use crate::processes::{kv, output_of, wait_for};
+use crate::selected;
 use machines::Machines;
 
 fn can_change_members(test: &str) -> bool {

@@ -10,10 +10,10 @@ use std::process::Command;
 use tests::ports::free_ports;
 use tests::process::Process;
 use tests::programs::operator_tool;
-use tests::selected;
 
 use crate::files::Files;
 use crate::processes::{Cluster, MEMBERS, first_line_of, kv, output_of, run_to_end, wait_for};
+use crate::selected;
 use crate::status_page::get_at;
 
 const KEYS: usize = 20;

@@ -5,10 +5,11 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 use tests::process::Process;
-use tests::{programs, selected};
+use tests::programs;
 
 use crate::files::Files;
 use crate::processes::{Cluster, MEMBERS, output_of, wait_for};
+use crate::selected;
 
 /// Runs 3 members, whose logs go to files, until each has logged its role. Returns the paths of the logs.
 fn logs_of(files: &Files, configure: impl Fn(u64, &mut Command) -> &mut Command) -> [String; 3] {

@@ -4,10 +4,11 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use tests::{programs, selected};
+use tests::programs;
 
 use crate::processes::kv;
 use crate::processes::{Cluster, MEMBERS, output_of, wait_for};
+use crate::selected;
 
 /// Runs `kv unsafely-recover` on the data directory of member 1.
 fn recover(data: &Path, words: &[&str]) -> Result<String, String> {

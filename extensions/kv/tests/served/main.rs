@@ -29,6 +29,7 @@ mod refusals;
 mod repairs;
 mod replacement;
 mod rotation;
+mod selected;
 mod status_page;
 mod stopped;
 mod three_nodes;

@@ -10,10 +10,10 @@ use std::process::{Command, Stdio};
 use serde_json::{Value, json};
 use tests::ports::free_ports;
 use tests::process::Process;
-use tests::selected;
 
 use crate::files::Files;
 use crate::processes::{Cluster, MEMBERS, TIMEOUT, output_of, wait_for};
+use crate::selected;
 use crate::status_page::get_at;
 
 const PASSWORD: &str = "sesame";

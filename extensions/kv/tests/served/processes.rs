@@ -13,7 +13,8 @@ use tempfile::TempDir;
 
 use tests::ports::free_ports;
 use tests::process::Process;
-use tests::selected;
+
+use crate::selected;
 
 /// Returns a command for the binary under test.
 pub(crate) fn kv() -> Command {

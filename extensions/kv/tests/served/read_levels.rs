@@ -3,8 +3,8 @@
 use redis::{Connection, RedisResult};
 
 use crate::processes::{Cluster, MEMBERS, command, wait_for};
+use crate::selected;
 use tests::engines::Needs;
-use tests::selected;
 
 fn send<A: redis::FromRedisValue>(connection: &mut Connection, line: &str) -> RedisResult<A> {
     command(&line.split(' ').collect::<Vec<_>>()).query(connection)

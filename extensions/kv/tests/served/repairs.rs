@@ -4,11 +4,12 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use tests::{programs, selected};
+use tests::programs;
 
 use crate::lost_quorum::copy_directory;
 use crate::processes::{Cluster, output_of, wait_for};
 use crate::replacement::flip_a_bit_of;
+use crate::selected;
 
 const VALUE: &str = "a value that is found in a file";
 

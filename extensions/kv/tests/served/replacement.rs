@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use crate::load::Load;
 use crate::processes::{Cluster, MEMBERS, wait_for};
+use crate::selected;
 use tests::engines::Needs;
-use tests::selected;
 
 const CLIENTS: u64 = 4;
 /// The maximum election timeout. Long, so that a busy machine causes no election, and so that an unexpected election is noticeable.

@@ -9,10 +9,11 @@ use std::process::Command;
 use redis::Connection;
 use tests::ports::free_ports;
 use tests::process::Process;
-use tests::{programs, selected};
+use tests::programs;
 
 use crate::files::Files;
 use crate::processes::{command, connect, kv, output_of, wait_for};
+use crate::selected;
 use crate::status_page::get_at;
 
 /// The options for secrets and passwords, each with the name of its file.

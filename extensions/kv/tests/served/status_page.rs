@@ -5,10 +5,10 @@ use std::net::TcpStream;
 
 use tempfile::NamedTempFile;
 use tests::ports::free_ports;
-use tests::selected;
 
 use crate::console::wait_for_log_line;
 use crate::processes::{Cluster, MEMBERS, TIMEOUT, output_of, wait_for};
+use crate::selected;
 
 /// Returns a member's HTTP response to a GET of `path`, or `None` if the request fails.
 fn get(cluster: &Cluster, id: u64, path: &str) -> Option<String> {

@@ -8,9 +8,9 @@ use redis::Connection;
 use tempfile::TempDir;
 
 use crate::processes::{command, connect, kv};
+use crate::selected;
 use tests::ports::free_ports;
 use tests::process::Process;
-use tests::selected;
 
 /// A process with 3 nodes, whose Redis ports are `first_port` and the next 2 ports.
 struct ThreeNodes {

@@ -9,9 +9,9 @@ use tempfile::TempDir;
 use tests::ports::free_ports;
 use tests::process::Process;
 use tests::programs::operator_tool;
-use tests::selected;
 
 use crate::processes::{command, connect, kv, run_to_end, wait_for};
+use crate::selected;
 use crate::status_page::get_at;
 
 const MACHINES_MAX: usize = 6;

@@ -2,11 +2,10 @@
 
 use std::fs;
 
-use tests::selected;
-
 use super::can_change_members;
 use super::machines::Machines;
 use crate::processes::{engine_option, kv, output_of, wait_for};
+use crate::selected;
 
 const RESTORED: &[&str] = &["--cluster", "kv-2", "--no-bootstrap"];
 

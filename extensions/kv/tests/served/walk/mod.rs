@@ -10,9 +10,9 @@ use quorate_network::Link;
 use serde_json::Value;
 use tests::authority::Authority;
 use tests::browser::Browser;
-use tests::selected;
 
 use crate::processes::wait_for;
+use crate::selected;
 use site::{Site, on_site};
 use writer::{Writer, assert_has};
 

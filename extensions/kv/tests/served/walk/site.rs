@@ -13,9 +13,10 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tests::authority::Authority;
 use tests::process::Process;
-use tests::{programs, selected};
+use tests::programs;
 
 use crate::processes::{TIMEOUT, output_of, wait_for};
+use crate::selected;
 
 /// The number of machines for kv, which are numbered from 1. Host 0 of the network is the operator's machine.
 pub(super) const MACHINES: usize = 5;
