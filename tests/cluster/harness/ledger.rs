@@ -76,7 +76,10 @@ pub(crate) async fn led_by_node_1<E: Engine>() -> [Node<Ledger>; 3] {
         NodeConfig::default().election_timeout_min(hour).election_timeout_max(hour).request_deadline(hour);
     let start = |id, config: &NodeConfig| member::<E, _>(&network, id, MemoryLog::new(), config);
     let nodes = [start(1, &NodeConfig::default()), start(2, &slow_elections), start(3, &slow_elections)];
-    assert_eq!(nodes[0].wait_for_leader().await, Ok(NodeId(1)));
+    // The first election needs no timeout, so another node wins it if the machine is busy.
+    while nodes[0].wait_for_leader().await.unwrap() != NodeId(1) {
+        let _ = nodes[0].transfer_leadership(Some(NodeId(1))).await;
+    }
     nodes
 }
 
