@@ -4,8 +4,11 @@ use std::collections::BTreeSet;
 use std::thread::{scope, sleep};
 use std::time::Duration;
 
+use redis::Connection;
+
 use crate::differential::{RawConnection, RedisServer, encode, words};
 use crate::processes::{Cluster, MEMBERS, command};
+use crate::selected;
 
 /// Each line has the number of a connection (1 or 2) and its command. A line with 0 is a sleep in milliseconds, during which the key `lock`
 /// expires. The second `lock` has a long TTL, because WATCH must come before its expiry even on a busy machine.
@@ -164,29 +167,46 @@ fn transactions_and_scan_reply_as_in_redis() {
 }
 
 /// Clients of all members transfer money between 2 accounts concurrently. The sum must stay constant.
+const ROUNDS: u64 = 40;
+
+/// Moves `id` from `x` to `y` in [`ROUNDS`] transactions. Each transaction also increments a counter, which resolves an unknown outcome.
+fn transfer_rounds(connection: &mut Connection, id: u64) {
+    let (counter, is_leaderless) = (format!("rounds-{id}"), !selected::capabilities().leader);
+    let (mut acknowledged, mut unknown) = (0, 0);
+    loop {
+        command(&["WATCH", "x", "y"]).exec(connection).expect("a healthy cluster");
+        let (x, y, rounds): (u64, u64, Option<u64>) =
+            command(&["MGET", "x", "y", &counter]).query(connection).expect("a healthy cluster");
+        assert_eq!(x + y, 2000, "a read saw a partial transaction");
+        let rounds = rounds.unwrap_or(0);
+        assert!(
+            (acknowledged..=acknowledged + unknown).contains(&rounds),
+            "{rounds} transactions applied, {acknowledged} acknowledged, {unknown} unknown"
+        );
+        if rounds == ROUNDS {
+            return;
+        }
+        let mut queue = redis::pipe();
+        queue.cmd("MULTI").set("x", x - id).set("y", y + id).incr(&counter, 1);
+        queue.exec(connection).expect("the commands are queued");
+        match command(&["EXEC"]).query::<Option<(String, String, u64)>>(connection) {
+            Ok(done) => acknowledged += u64::from(done.is_some()),
+            // Without a leader, the members compete for each slot. On a busy machine, a member can lose until its request times out.
+            Err(error) if is_leaderless && error.code() == Some("TIMEOUT") => unknown += 1,
+            Err(error) if is_leaderless && error.code() == Some("CLUSTERDOWN") => {}
+            Err(error) => panic!("EXEC fails: {error}"),
+        }
+    }
+}
+
 #[test]
 fn concurrent_transactions_are_atomic_and_isolated() {
-    const ROUNDS: u64 = 40;
     let cluster = Cluster::start();
     assert_eq!(cluster.query(1, &["MSET", "x", "1000", "y", "1000"]), Ok("OK".to_owned()));
     scope(|threads| {
         for id in MEMBERS {
             let mut connection = cluster.connect(id).expect("all members serve");
-            threads.spawn(move || {
-                let mut moved = 0;
-                while moved < ROUNDS {
-                    command(&["WATCH", "x", "y"]).exec(&mut connection).expect("a healthy cluster");
-                    let (x, y): (i64, i64) =
-                        command(&["MGET", "x", "y"]).query(&mut connection).expect("a healthy cluster");
-                    assert_eq!(x + y, 2000, "a read saw a partial transaction");
-                    let (x, y) = (x - id.cast_signed(), y + id.cast_signed());
-                    let mut transaction = redis::pipe();
-                    transaction.atomic().cmd("SET").arg("x").arg(x).cmd("SET").arg("y").arg(y);
-                    let done: Option<(String, String)> =
-                        transaction.query(&mut connection).expect("a healthy cluster");
-                    moved += u64::from(done.is_some());
-                }
-            });
+            threads.spawn(move || transfer_rounds(&mut connection, id));
         }
     });
     let (x, y): (u64, u64) = cluster.query(2, &["MGET", "x", "y"]).expect("a healthy cluster");
