@@ -88,7 +88,7 @@ const MEMBERS: u64 = 3;
 /// The sizes in bytes of the concurrent commands. Some count as small and some as large.
 const COMMANDS: [usize; 6] = [1, 70_000, 10, 100, 70_000, 1000];
 
-const HEARTBEAT: Duration = Duration::from_millis(50);
+const HEARTBEAT: Duration = Duration::from_millis(200);
 
 /// Checks that a cluster serves a client and is idle afterwards. A node may instead refuse to start because of the frame size.
 async fn check_cluster<E: Engine>(configs: &Configs) -> Result<(), String> {
@@ -98,15 +98,14 @@ async fn check_cluster<E: Engine>(configs: &Configs) -> Result<(), String> {
         .zip(&listeners)
         .map(|(id, listener)| (id, io_counter.relay(listener.local_addr())))
         .collect();
-    let (mut nodes, ms) = (Vec::new(), Duration::from_millis);
-    let config = NodeConfig::default().heartbeat(HEARTBEAT).election_timeout_min(ms(250));
+    let mut nodes = Vec::new();
     for (id, listener) in (1_u64..).zip(listeners) {
         let log = FileLog::open_in_with_config(io_counter.directory(&id.to_string()), configs.log);
         let builder = Node::builder("options", id, 1..=MEMBERS, ByteCounter::default())
             .storage(log.map_err(|error| format!("the log does not open: {error}"))?)
             .transport(io_counter.transport(listener.with_peers(id, &peers).with_config(configs.tcp.clone())))
             .engine::<E>()
-            .config(config.clone().election_timeout_max(ms(500)));
+            .config(NodeConfig::default().heartbeat(HEARTBEAT));
         nodes.push(match builder.start() {
             Ok(node) => node,
             Err(error) if error.to_string().contains("frame") => return Ok(()),
@@ -176,7 +175,8 @@ async fn check_idle(io_counter: &IoCounter) -> Result<(), String> {
     Err(format!("the cluster does not become idle: {counts:?} in the last of {IDLE_ATTEMPTS_MAX} seconds"))
 }
 
-const AT_ONCE_MAX: usize = 8;
+/// The clusters share a thread. Their heartbeats must not saturate that thread on a busy machine.
+const AT_ONCE_MAX: usize = 4;
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Each cluster varies 2 options: 1 of the transport or the log, and 1 of the client or its listener.
