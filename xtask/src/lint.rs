@@ -1,6 +1,6 @@
 //! The steps that read code without running it.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use xshell::{Shell, cmd};
 
 use crate::nemesis::PORCUPINE;
@@ -120,9 +120,11 @@ fn each_alone<'a>(
     targets: &[&str],
 ) -> Result<()> {
     let sh = shell(project)?;
-    for package in packages {
-        cmd!(sh, "cargo clippy -q -p {package} {targets...} {DENY_WARNINGS...}").run()?;
-    }
+    let clippy = |package: &str| {
+        cmd!(sh, "cargo clippy -q --keep-going -p {package} {targets...} {DENY_WARNINGS...}").run()
+    };
+    let failed: Vec<_> = packages.into_iter().filter(|package| clippy(package).is_err()).collect();
+    ensure!(failed.is_empty(), "clippy fails for these packages: {failed:?}");
     Ok(())
 }
 
