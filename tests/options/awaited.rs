@@ -84,7 +84,7 @@ impl StateMachine for Awaited {
     }
 }
 
-/// Checks after each `interval` whether `node` has applied its committed entries. Until it has, virtual time runs at the speed of real time.
+/// Checks after each `interval` whether `node` has applied its committed entries. Until then, virtual time is no faster than real time.
 ///
 /// [`Awaited`] stops the time only once a thread runs. A request could reach its deadline before the system has started that thread.
 pub(crate) async fn await_apply_threads(node: &Node<Awaited>, interval: Duration) -> Infallible {
