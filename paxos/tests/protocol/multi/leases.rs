@@ -170,8 +170,21 @@ fn election_by_removed_voters_does_not_end_lease() {
     assert_no_stale_lease_reads(&mut cluster);
 }
 
-/// A lagging new voter receives a snapshot of values that removed voters chose. The voter installs the state, but does not promise the
-/// snapshot's ballot while its lease grant is valid.
+/// A member installs a snapshot of a higher ballot, but promises that ballot only once its lease grant has expired.
+#[test]
+fn snapshot_of_higher_ballot_does_not_end_lease() {
+    let mut cluster = leased();
+    // The invariants allow unknown chosen slots only if some member has left the ballot of node 1.
+    cluster.advance(3, timing().election_timeout_min);
+    cluster.inject(2, 3, ballot(9, 2), prepare(Generation::ZERO), &[]);
+    cluster.receive_snapshot((3, 2), 10, ballot(9, 3), &voters(1..=3));
+    assert_eq!((cluster.commit(2), cluster.engine(2).promised()), (10, ballot(1, 1)));
+    cluster.advance(2, timing().election_timeout_min);
+    cluster.receive_snapshot((3, 2), 20, ballot(9, 3), &voters(1..=3));
+    assert_eq!((cluster.commit(2), cluster.engine(2).promised()), (20, ballot(9, 3)));
+}
+
+/// A lagging new voter receives a snapshot from a removed voter. The leader serves no stale lease read afterwards.
 #[test]
 fn snapshot_from_removed_voters_does_not_end_lease() {
     let is_heartbeat = |packet: &Packet| matches!(packet.message.body, Body::Heartbeat(_));
