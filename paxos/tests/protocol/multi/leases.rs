@@ -174,7 +174,7 @@ fn election_by_removed_voters_does_not_end_lease() {
 #[test]
 fn snapshot_of_higher_ballot_does_not_end_lease() {
     let mut cluster = leased();
-    // The invariants allow unknown chosen slots only if some member has left the ballot of node 1.
+    // Slots can be chosen without node 1 only after a member has promised a higher ballot. The invariants check this.
     cluster.advance(3, timing().election_timeout_min);
     cluster.inject(2, 3, ballot(9, 2), prepare(Generation::ZERO), &[]);
     cluster.receive_snapshot((3, 2), 10, ballot(9, 3), &voters(1..=3));
