@@ -102,9 +102,9 @@ fn announced(packet: &Packet) -> Option<Index> {
     }
 }
 
-/// Replaces voters 2 and 3 by 4 and 5 without their knowledge. Node 3 is partitioned at once, and node 2 as soon as it has accepted all slots
-/// of the old voters. After the membership entry, node 4 receives only the packets that `reaches_4` allows.
-fn with_unaware_removed_voters(reaches_4: impl Fn(&Packet) -> bool) -> Cluster {
+/// Replaces voters 2 and 3 by 4 and 5 without their knowledge. Node 3 is partitioned at once. Node 2 accepts all slots of the old voters, but
+/// never learns that the membership entry is chosen.
+fn with_unaware_removed_voters() -> Cluster {
     let options = MultiPaxosSubject::with_leases(1000).window_entries_max(8);
     let mut cluster = Cluster::with_options(voters(1..=3), options, 1);
     cluster.join(4);
@@ -122,16 +122,14 @@ fn with_unaware_removed_voters(reaches_4: impl Fn(&Packet) -> bool) -> Cluster {
             .index
     };
     let (before, change) = (newest(&cluster), cluster.change_to(1, voters([1, 4, 5])));
+    // These proposals fill the window. No-ops would follow only after the membership entry is chosen, and would tell node 2 so.
+    cluster.propose_many(1, 7);
     while !cluster.is_completed(1, change) {
         cluster.pass(Duration::from_millis(5));
         for packet in cluster.take(|_| true) {
             let slot = newest(&cluster);
-            let is_lost = match packet.to {
-                2 => slot > before && announced(&packet) > Some(slot),
-                4 => slot > before && !reaches_4(&packet),
-                to => to == 3,
-            };
-            if !is_lost && packet.from != 3 {
+            let reveals_change = packet.to == 2 && slot > before && announced(&packet) >= Some(slot);
+            if !reveals_change && packet.from != 3 && packet.to != 3 {
                 cluster.deliver(&packet);
             }
         }
@@ -159,15 +157,35 @@ fn assert_no_stale_lease_reads(cluster: &mut Cluster) {
 /// granted, because they have not promised its ballot.
 #[test]
 fn election_by_removed_voters_does_not_end_lease() {
-    let mut cluster = with_unaware_removed_voters(|_| true);
-    // Partition nodes 2 and 3 from the rest until node 3 is about to start an election.
+    let mut cluster = with_unaware_removed_voters();
+    // Isolate nodes 2 and 3 until node 3 is about to start an election.
     let mut waited = 0;
     while waited < 55 || cluster.engine(3).deadline() > cluster.member(3).now + Duration::from_millis(20) {
         cluster.pass(Duration::from_millis(20));
-        cluster.settle_where(|from, to| (from == 2 || from == 3) == (to == 2 || to == 3));
+        cluster.settle_without(&[2, 3]);
         waited += 1;
     }
+    let commit = cluster.commit(2).max(cluster.commit(3));
     assert_no_stale_lease_reads(&mut cluster);
+    assert_eq!(cluster.engine(2).promised(), ballot(2, 3), "node 3 was elected");
+    assert!(cluster.commit(3) > commit, "node 3 chose the slots of the old voters");
+}
+
+/// A member stores chosen entries of a higher ballot only once its lease grant has expired, because storing them promises that ballot.
+#[test]
+fn chosen_entry_of_higher_ballot_does_not_end_lease() {
+    let mut cluster = leased();
+    cluster.propose(1);
+    cluster.settle_without(&[2]);
+    let commit = Index(cluster.commit(1));
+    let mut entry = cluster.member(1).disk.view().entries()[&commit].clone();
+    entry.generation = ballot(9, 3);
+    let entries = [entry];
+    cluster.inject(3, 2, ballot(9, 3), Body::Learn { commit }, &entries);
+    assert_eq!((cluster.commit(2), cluster.engine(2).promised()), (commit.0 - 1, ballot(1, 1)));
+    cluster.advance(2, timing().election_timeout_min);
+    cluster.inject(3, 2, ballot(9, 3), Body::Learn { commit }, &entries);
+    assert_eq!((cluster.commit(2), cluster.engine(2).promised()), (commit.0, ballot(9, 3)));
 }
 
 /// A member installs a snapshot of a higher ballot, but promises that ballot only once its lease grant has expired.
@@ -182,37 +200,6 @@ fn snapshot_of_higher_ballot_does_not_end_lease() {
     cluster.advance(2, timing().election_timeout_min);
     cluster.receive_snapshot((3, 2), 20, ballot(9, 3), &voters(1..=3));
     assert_eq!((cluster.commit(2), cluster.engine(2).promised()), (20, ballot(9, 3)));
-}
-
-/// A lagging new voter receives a snapshot from a removed voter. The leader serves no stale lease read afterwards.
-#[test]
-fn snapshot_from_removed_voters_does_not_end_lease() {
-    let is_heartbeat = |packet: &Packet| matches!(packet.message.body, Body::Heartbeat(_));
-    let mut cluster = with_unaware_removed_voters(is_heartbeat);
-    // Nodes 1 and 4 granted the lease. Node 5 is cut off until it is about to send pre-votes.
-    let mut waited = 0;
-    while waited < 200 || cluster.engine(5).deadline() > cluster.member(5).now + Duration::from_millis(20) {
-        waited += 1;
-        cluster.pass(Duration::from_millis(20));
-        for _ in 0..20 {
-            for packet in cluster.take(|_| true) {
-                let gets_through = match (packet.from, packet.to) {
-                    (2, 3) | (3, 2) | (4, 1) => true,
-                    (1, 4) => is_heartbeat(&packet),
-                    _ => false,
-                };
-                if gets_through {
-                    cluster.deliver(&packet);
-                }
-            }
-            cluster.complete_all_writes();
-        }
-    }
-    assert!(cluster.commit(3) > cluster.commit(4), "node 4 lags behind");
-    cluster.snapshot(3, 0);
-    cluster.carry_snapshot(3, 4);
-    assert_eq!(cluster.commit(4), cluster.commit(3));
-    assert_no_stale_lease_reads(&mut cluster);
 }
 
 /// Node 1 of 2 removes itself, and misses that the removal is chosen. Node 2 alone is a quorum from then on.
