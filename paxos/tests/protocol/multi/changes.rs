@@ -5,18 +5,9 @@ use std::time::Duration;
 use consensus_api::{Engine, EntryKind, Index, NodeId, Outcome, ReadRound, Role};
 use quorate_paxos::{Body, MultiPaxosConfig};
 
-use crate::multi::{Cluster, ClusterExt, ballot, is_ask, is_prepare, is_promise, timing, voters, windowed};
-
-/// Returns a cluster with voters 1, 2 and 3, leader 1, and the caught-up learners 4 and 5.
-fn with_learners(window: u64) -> Cluster {
-    let mut cluster = windowed(3, window);
-    cluster.join(4);
-    cluster.join(5);
-    cluster.elect(1);
-    cluster.change(1, &[1, 2, 3], &[4, 5]);
-    cluster.run(timing().heartbeat * 4);
-    cluster
-}
+use crate::multi::{
+    Cluster, ClusterExt, ballot, is_ask, is_prepare, is_promise, timing, voters, windowed, with_learners,
+};
 
 /// Returns the slot of the newest membership entry in a member's log.
 fn slot_of_membership(cluster: &Cluster, id: u64) -> u64 {
@@ -76,7 +67,7 @@ fn proposals_beyond_window_are_queued() {
 /// voters decide the later slots.
 #[test]
 fn change_moves_quorum_to_new_voters_after_window() {
-    let mut cluster = with_learners(8);
+    let mut cluster = with_learners(windowed(3, 8));
     let change = cluster.change_to(1, voters([1, 4, 5]));
     cluster.settle();
     cluster.run_without(timing().heartbeat * 4, &[2, 3]);
@@ -97,7 +88,7 @@ fn change_moves_quorum_to_new_voters_after_window() {
 /// While a change waits to take effect, the new voters alone cannot get a slot of the old voters chosen.
 #[test]
 fn change_before_effective_slot_needs_old_voters() {
-    let mut cluster = with_learners(8);
+    let mut cluster = with_learners(windowed(3, 8));
     cluster.change_to(1, voters([1, 4, 5]));
     let slot = cluster.last(1);
     while cluster.commit(1) < slot {
@@ -148,7 +139,7 @@ fn voter_replacement_with_leader_crash_at_any_step_recovers() {
 /// Only the new voters can report a value that an earlier leader got chosen in their slots, so the leader runs phase 1 with them.
 #[test]
 fn new_voters_are_sent_prepare_at_current_ballot() {
-    let mut cluster = with_learners(4);
+    let mut cluster = with_learners(windowed(3, 4));
     cluster.change_to(1, voters([1, 4, 5]));
     let prepares = |cluster: &mut Cluster| {
         let recipients = cluster.take(is_prepare);
@@ -347,7 +338,7 @@ fn snapshot_during_pending_change_keeps_both_memberships() {
 /// A read that began under the old voters is not confirmed by the new voters' responses to messages sent before the change took effect.
 #[test]
 fn read_confirmation_restarts_when_voters_change() {
-    let mut cluster = with_learners(2);
+    let mut cluster = with_learners(windowed(3, 2));
     cluster.change_to(1, voters([1, 4, 5]));
     cluster.read(1, 1);
     let began = cluster.commit(1);

@@ -3,12 +3,13 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, EntryKind, Generation, Index};
+use consensus_api::{Engine, EntryKind, Generation, Index, Role};
 use quorate_paxos::Body;
 use testkit::protocol::properties::Subject as _;
 
 use crate::multi::{
-    Cluster, ClusterExt, MultiPaxosSubject, Packet, ballot, is_promise, is_take_over, sizes, timing, voters,
+    Cluster, ClusterExt, MultiPaxosSubject, Packet, ballot, is_accepted, is_promise, is_take_over,
+    leader_info, sizes, timing, voters, with_learners,
 };
 
 /// Returns 3 voters with leases for a clock drift of 10%. Node 1 leads, and has just received responses from all voters.
@@ -17,6 +18,11 @@ fn leased() -> Cluster {
     cluster.elect(1);
     cluster.run(timing().heartbeat * 2);
     cluster
+}
+
+/// Returns voters `1..=count` with leases and a window of 8 slots.
+fn with_small_window(count: u64) -> Cluster {
+    Cluster::with_options(voters(1..=count), MultiPaxosSubject::with_leases(1000).window_entries_max(8), 1)
 }
 
 /// Returns a `Prepare` that follows a leadership transfer from ballot `after`.
@@ -49,10 +55,80 @@ fn lease_grant_survives_restart() {
         cluster.inject(3, 2, ballot(9, 3), prepare(after), &[]);
         cluster.inject(3, 2, ballot(9, 3), Body::PreElect { commit: Index(1), sizes: sizes(1024) }, &[]);
     }
-    cluster.settle();
+    cluster.complete_writes(2);
     assert_eq!(cluster.engine(2).promised(), ballot(1, 1));
     assert!(cluster.take(is_promise).is_empty());
+    assert!(
+        cluster
+            .take(|packet| matches!(packet.message.body, Body::PreElectAck { agreed: true, .. }))
+            .is_empty()
+    );
     assert_eq!(cluster.lease_read(1, 1), Some(Ok(1)));
+}
+
+/// A ballot starts with the proposer's own promise, so a grant from before a restart also delays a transfer to the restarted member.
+#[test]
+fn transfer_to_restarted_member_waits_for_earlier_grant() {
+    let mut cluster = leased();
+    cluster.restart(2);
+    let request_take_over = |cluster: &mut Cluster| {
+        cluster.inject(1, 2, ballot(1, 1), Body::Heartbeat(leader_info(sizes(1024))), &[]);
+        cluster.inject(1, 2, ballot(1, 1), Body::TakeOver, &[]);
+        cluster.engine(2).promised()
+    };
+    assert_eq!(request_take_over(&mut cluster), ballot(1, 1));
+    cluster.advance(2, timing().election_timeout_min);
+    assert_eq!(request_take_over(&mut cluster), ballot(2, 2));
+}
+
+/// A new leader does not know the commit index until its barrier is chosen, so heartbeat responses alone give it no lease.
+#[test]
+fn leader_before_barrier_is_chosen_has_no_lease() {
+    let mut cluster = leased();
+    cluster.propose(1);
+    cluster.complete_writes(1);
+    cluster.deliver_only(|packet| packet.to == 3);
+    cluster.complete_writes(3);
+    cluster.deliver_only(is_accepted);
+    cluster.drop_all();
+    cluster.campaign(2);
+    for _ in 0..20 {
+        cluster.turn_where(|packet| packet.from != 1 && packet.to != 1 && !is_accepted(packet));
+        cluster.pass(Duration::from_millis(10));
+    }
+    assert_eq!((cluster.role(2), cluster.commit(2), cluster.commit(1)), (Role::Leader, 1, 2));
+    assert_eq!(cluster.lease_read(2, 1), None);
+}
+
+/// With flexible quorums, only a phase 2 quorum intersects every phase 1 quorum. Here nodes 4 and 5 could elect a leader.
+#[test]
+fn read_confirmed_by_phase_1_quorum_is_not_served() {
+    let options = MultiPaxosSubject::with_leases(400_000).phase_1_quorum(Some(2)).phase_2_quorum(Some(4));
+    let mut cluster = Cluster::with_options(voters(1..=5), options, 1);
+    cluster.elect(1);
+    // The lease expires, but the leader does not step down yet.
+    cluster.advance(1, timing().election_timeout_min * 6 / 10);
+    cluster.read(1, 1);
+    cluster.settle_without(&[4, 5]);
+    assert_eq!((cluster.answer(1, 1), cluster.lease_read(1, 2)), (None, None));
+    cluster.run_without(timing().heartbeat * 2, &[5]);
+    assert_eq!((cluster.answer(1, 1), cluster.lease_read(1, 3)), (Some(Ok(1)), Some(Ok(1))));
+}
+
+/// The old voters govern all open slots until a change takes effect. Until then, grants of the new voters are no lease.
+#[test]
+fn lease_before_change_takes_effect_needs_old_voters() {
+    let mut cluster = with_learners(with_small_window(3));
+    let slot = cluster.commit(1) + 1;
+    cluster.change_to(1, voters([1, 4, 5]));
+    while cluster.commit(1) < slot {
+        cluster.turn();
+    }
+    cluster.advance(1, timing().election_timeout_min);
+    cluster.read(1, 1);
+    cluster.settle_without(&[2, 3]);
+    assert_eq!((cluster.role(1), cluster.commit(1)), (Role::Leader, slot));
+    assert_eq!(cluster.lease_read(1, 2), None);
 }
 
 /// A leader that transfers leadership gives up its lease, and the grants for its ballot do not delay its successor.
@@ -105,13 +181,7 @@ fn announced(packet: &Packet) -> Option<Index> {
 /// Replaces voters 2 and 3 by 4 and 5 without their knowledge. Node 3 is partitioned at once. Node 2 accepts all slots of the old voters, but
 /// never learns that the membership entry is chosen.
 fn with_unaware_removed_voters() -> Cluster {
-    let options = MultiPaxosSubject::with_leases(1000).window_entries_max(8);
-    let mut cluster = Cluster::with_options(voters(1..=3), options, 1);
-    cluster.join(4);
-    cluster.join(5);
-    cluster.elect(1);
-    cluster.change(1, &[1, 2, 3], &[4, 5]);
-    cluster.run(timing().heartbeat * 4);
+    let mut cluster = with_learners(with_small_window(3));
     let newest = |cluster: &Cluster| {
         let entries = cluster.member(1).disk.view().entries();
         entries
@@ -205,8 +275,7 @@ fn snapshot_of_higher_ballot_does_not_end_lease() {
 /// Node 1 of 2 removes itself, and misses that the removal is chosen. Node 2 alone is a quorum from then on.
 #[test]
 fn lease_grant_of_sole_voter_survives_restart() {
-    let options = MultiPaxosSubject::with_leases(1000).window_entries_max(8);
-    let mut cluster = Cluster::with_options(voters([1, 2]), options, 1);
+    let mut cluster = with_small_window(2);
     cluster.elect(1);
     cluster.run(timing().heartbeat * 2);
     cluster.change_to(1, voters([2]));

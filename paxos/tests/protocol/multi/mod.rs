@@ -63,6 +63,16 @@ pub(crate) fn windowed(count: u64, window: u64) -> Cluster {
     Cluster::with_options(voters(1..=count), MultiPaxosConfig::default().window_entries_max(window), 1)
 }
 
+/// Elects node 1 of the voters 1, 2 and 3, and adds the caught-up learners 4 and 5.
+pub(crate) fn with_learners(mut cluster: Cluster) -> Cluster {
+    cluster.join(4);
+    cluster.join(5);
+    cluster.elect(1);
+    cluster.change(1, &[1, 2, 3], &[4, 5]);
+    cluster.run(timing().heartbeat * 4);
+    cluster
+}
+
 /// Returns the quorum configuration with this window and majority quorums.
 pub(crate) const fn sizes(window: u64) -> QuorumConfig {
     QuorumConfig { window, quorums: Quorums { phase_1: None, phase_2: None } }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Refusal, Role};
+use consensus_api::{Engine, NodeId, Refusal, Role};
 
 use super::{Members, Subject};
 use crate::protocol::{Cluster, timing, voters};
@@ -61,6 +61,19 @@ pub fn lease_of_paused_leader_expires<S: Subject>() {
     assert_eq!(cluster.lease_read(1, 1), None);
     cluster.run(Duration::from_secs(1));
     assert_eq!(cluster.answer(1, 1), Some(Err(Refusal::NotLeader)));
+}
+
+/// Checks that followers start no election while the lease is valid, even if their transports report the leader as down. Such a report can
+/// be wrong.
+pub fn lease_of_leader_reported_down_delays_election<S: Subject>() {
+    let mut cluster = leased::<S>();
+    for id in [2, 3] {
+        let member = cluster.member_mut(id);
+        member.engine.iter_mut().for_each(|engine| engine.record_down(member.now, NodeId(1)));
+    }
+    cluster.run_without(timing().election_timeout_min / 2, &[1]);
+    assert_eq!(cluster.lease_read(1, 1), Some(Ok(1)));
+    assert_eq!([cluster.role(2), cluster.role(3)], [Role::Follower; 2]);
 }
 
 // Released names.

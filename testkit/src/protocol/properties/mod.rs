@@ -76,6 +76,7 @@ macro_rules! leader_tests {
                 lease_expires_after_election_timeout_minus_drift,
                 lease_after_late_response_is_not_extended,
                 lease_of_paused_leader_expires,
+                lease_of_leader_reported_down_delays_election,
             }
             partitions {
                 star_topology_has_stable_leader,
