@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, EntryKind, Membership, NodeId, Role, StoreId, Time};
+use consensus_api::{Engine, EntryKind, Membership, MembershipChange, NodeId, Outcome, Role, StoreId, Time};
 use quorate_raft::RaftConfig;
 use testkit::protocol::{timing, voters};
 
@@ -327,4 +327,20 @@ fn joining_node_never_campaigns() {
     assert_eq!((cluster.role(2), cluster.engine(2).deadline()), (Role::Learner, Time::MAX));
     cluster.run_without(Duration::from_secs(10), &[1]);
     assert_eq!((cluster.role(2), cluster.round(2)), (Role::Learner, 0));
+}
+
+/// The node retries a request only if the change in progress is about to complete.
+#[test]
+fn change_during_other_change_is_rejected() {
+    for (voters, learners, refusal) in
+        [(&[1, 2, 3][..], &[4][..], MembershipChange::ENDING), (&[1, 2], &[], MembershipChange::IN_PROGRESS)]
+    {
+        let mut cluster = Cluster::led(3);
+        cluster.join(4);
+        let first = cluster.change(1, voters, learners);
+        let second = cluster.change(1, &[1, 3], &[]);
+        assert_eq!(cluster.outcomes(1, second), [Outcome::Refused(refusal)]);
+        cluster.run(LONG);
+        assert!(cluster.is_completed(1, first));
+    }
 }

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use consensus_api::Role;
-use quorate_raft::RaftConfig;
+use quorate_raft::{Body, RaftConfig};
 use testkit::protocol::timing;
 
 use crate::Cluster;
-use crate::packets::{is_timeout_now, is_vote_request};
+use crate::packets::{inject, is_timeout_now, is_vote_request};
 
 /// etcd#11417: the target cannot be removed during a transfer, because transfers and membership changes never overlap.
 #[test]
@@ -76,4 +76,13 @@ fn highest_priority_voter_becomes_leader() {
     let term = cluster.round(3);
     cluster.run(Duration::from_secs(30));
     assert_eq!((cluster.leader(), cluster.round(3)), (Some(3), term), "the leader is stable");
+}
+
+#[test]
+fn timeout_now_to_learner_is_ignored() {
+    let mut cluster = Cluster::led(3);
+    cluster.change(1, &[1, 2], &[3]);
+    cluster.run(timing().heartbeat * 4);
+    inject(&mut cluster, 1, 3, 1, Body::TimeoutNow, &[]);
+    assert_eq!((cluster.role(3), cluster.round(3)), (Role::Learner, 1));
 }

@@ -1,5 +1,6 @@
 //! Acceptor rules that are specific to Multi-Paxos: phase 1 reports, and the durability of a member's own ballots.
 
+use consensus_api::Generation;
 use quorate_paxos::Body;
 
 use crate::multi::{ACCEPT, Cluster, ClusterExt, PREPARE, ballot, is_prepare, is_promise, timing};
@@ -56,4 +57,15 @@ fn own_ballot_is_sent_only_once_durable() {
     assert!(cluster.packets.is_empty(), "{:?}", cluster.packets);
     cluster.restart(1);
     assert_eq!(cluster.engine(1).promised(), ballot(1, 2), "the ballot that was never sent is lost");
+}
+
+#[test]
+fn ballot_of_other_member_is_ignored() {
+    for body in [PREPARE, ACCEPT] {
+        let mut cluster = Cluster::new(3);
+        cluster.inject(2, 1, ballot(7, 3), body, &[]);
+        assert_eq!(cluster.engine(1).promised(), Generation::ZERO);
+        cluster.inject(3, 1, ballot(7, 3), body, &[]);
+        assert_eq!(cluster.engine(1).promised(), ballot(7, 3));
+    }
 }

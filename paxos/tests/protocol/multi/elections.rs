@@ -5,7 +5,7 @@ use std::time::Duration;
 use consensus_api::{Role, Setup, StartError};
 use quorate_paxos::{Body, MultiPaxosConfig};
 
-use crate::multi::{Cluster, ClusterExt, PREPARE, ballot, is_prepare, timing, voters};
+use crate::multi::{Cluster, ClusterExt, PREPARE, ballot, is_prepare, timing, voters, with_learners};
 
 const LONG: Duration = Duration::from_secs(20);
 
@@ -134,4 +134,14 @@ fn single_member_leads_once_own_promise_is_durable() {
     cluster.run(timing().heartbeat * 3);
     assert_eq!((cluster.shape(1).as_str(), cluster.commit(1)), ("nCn", 3));
     assert!(cluster.take(is_prepare).is_empty());
+}
+
+/// The voters would grant a pre-vote, because their leader has timed out.
+#[test]
+fn learner_without_leader_starts_no_ballot() {
+    let mut cluster = with_learners(Cluster::new(3));
+    cluster.crash(1);
+    cluster.campaign(4);
+    cluster.settle();
+    assert_eq!((cluster.role(4), cluster.engine(4).promised()), (Role::Learner, ballot(1, 1)));
 }

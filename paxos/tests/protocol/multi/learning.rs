@@ -4,7 +4,8 @@ use consensus_api::Index;
 use quorate_paxos::Body;
 
 use crate::multi::{
-    Cluster, ClusterExt, Packet, is_accept, is_accepted, is_ask, is_learn, is_prepare, is_promise, timing,
+    Cluster, ClusterExt, Packet, ballot, is_accept, is_accepted, is_ask, is_learn, is_prepare, is_promise,
+    timing,
 };
 
 /// A follower requests the entries that it missed, and receives them in several frames.
@@ -155,4 +156,19 @@ fn commit_index_lost_by_follower_causes_new_proposal() {
     assert_eq!(cluster.commit(2), 0, "the commit index is lost in the crash");
     cluster.run(timing().election_timeout_max * 6);
     assert_eq!(cluster.commit(1), cluster.last(1));
+}
+
+/// A response may overtake an earlier response. An entry above the sender's commit index is not chosen.
+#[test]
+fn entry_after_gap_or_above_commit_index_is_not_learned() {
+    let mut cluster = Cluster::led(3);
+    cluster.write_without(1, 2, &[3]);
+    let learn = |cluster: &mut Cluster, slot, commit| {
+        let entry = cluster.held(1, slot).expect("the leader has the entry").clone();
+        cluster.inject(1, 3, ballot(1, 1), Body::Learn { commit: Index(commit) }, &[entry]);
+        cluster.commit(3)
+    };
+    assert_eq!(learn(&mut cluster, 3, 3), 1);
+    assert_eq!(learn(&mut cluster, 2, 1), 1);
+    assert_eq!(learn(&mut cluster, 2, 3), 2);
 }

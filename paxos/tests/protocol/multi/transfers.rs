@@ -71,3 +71,23 @@ fn transfer_request_gets_response_after_failed_ballot() {
     assert_eq!(cluster.leader(), Some(3));
     assert!(cluster.refusal(1, transfer).contains("another member was elected"));
 }
+
+#[test]
+fn transfer_during_phase_1_is_rejected() {
+    let mut cluster = Cluster::new(3);
+    cluster.begin_ballot(1);
+    let transfer = cluster.transfer(1, Some(2));
+    assert!(cluster.refusal(1, transfer).contains("still recovering"));
+}
+
+/// The change could remove the target of the transfer.
+#[test]
+fn change_during_transfer_is_rejected() {
+    let mut cluster = Cluster::led(3);
+    cluster.run(timing().heartbeat * 4);
+    let transfer = cluster.transfer(1, Some(2));
+    let change = cluster.change(1, &[1, 3], &[]);
+    assert!(cluster.refusal(1, change).contains("transferring leadership"));
+    cluster.settle();
+    assert!(cluster.is_completed(1, transfer));
+}
