@@ -42,6 +42,14 @@ fn damage_snapshot(directory: &Path) -> PathBuf {
     file
 }
 
+/// Damages the first batch of the new log in the data directory `directory`. Returns the segment's file.
+fn damage_segment(directory: &Path) -> PathBuf {
+    // Segment 1 has no batches, and any compaction removes it.
+    let file = directory.join("0000000000000002.wal");
+    flip(&file, 4096 + 4);
+    file
+}
+
 /// Reads the sum. Retries, because an election or a repair can be slow on a loaded machine.
 async fn read_sum(node: &Node<Sum>) -> u64 {
     loop {
@@ -72,8 +80,7 @@ pub(crate) async fn damaged_files_of_idle_groups_are_replaced<E: Engine>() {
     wait_while(|| E::CAPABILITIES.leader && (host.resting(1).is_none() || host.resting(2).is_none())).await;
     let snapshot = damage_snapshot(&directory(1));
     wait_while(|| snapshot.exists()).await;
-    let segment = files(&directory(1), "wal").remove(0);
-    flip(&segment, 4096 + 4);
+    let segment = damage_segment(&directory(1));
     wait_while(|| segment.exists()).await;
     host.shutdown().await;
     drop((host, groups));
@@ -124,9 +131,11 @@ pub(crate) async fn node_with_damaged_log_and_snapshot_rejoins<E: Engine>() {
     damaged.propose(5).await.unwrap();
     damaged.take_snapshot().await.unwrap();
     damaged.shutdown().await;
-    damage_snapshot(&root.path().join("1"));
-    flip(&files(&root.path().join("1"), "wal")[0], 4096 + 4);
+    let directory = root.path().join("1");
+    damage_snapshot(&directory);
+    damage_segment(&directory);
     let node = start(1);
+    assert!(!files(&directory, "aside").is_empty(), "the log is in quarantine");
     assert_eq!(read_sum(&node).await, 5);
     stop(others.into_iter().chain([node])).await;
 }
