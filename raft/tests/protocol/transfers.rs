@@ -51,8 +51,9 @@ fn transfer_to_member_with_stalled_disk_fails() {
     let mut cluster = Cluster::led(3);
     cluster.hung.insert(2);
     let transfer = cluster.transfer(1, Some(2));
-    cluster.settle();
-    assert!(cluster.take(is_vote_request).is_empty(), "the target's own vote is not durable");
+    let delivered: Vec<_> = (0..4).flat_map(|_| cluster.turn()).collect();
+    assert!(delivered.iter().any(is_timeout_now));
+    assert!(!delivered.iter().any(is_vote_request), "the target's own vote is not durable");
     cluster.run(3 * timing().election_timeout_max);
     let leader = cluster.leader().expect("one of the others leads");
     assert!(leader != 2 && !cluster.is_completed(1, transfer));

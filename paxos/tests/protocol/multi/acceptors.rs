@@ -59,6 +59,7 @@ fn own_ballot_is_sent_only_once_durable() {
     assert_eq!(cluster.engine(1).promised(), ballot(1, 2), "the ballot that was never sent is lost");
 }
 
+/// Only the owner of a ballot may send messages at that ballot.
 #[test]
 fn ballot_of_other_member_is_ignored() {
     for body in [PREPARE, ACCEPT] {

@@ -115,7 +115,7 @@ fn read_confirmed_by_phase_1_quorum_is_not_served() {
     assert_eq!((cluster.answer(1, 1), cluster.lease_read(1, 3)), (Some(Ok(1)), Some(Ok(1))));
 }
 
-/// The old voters govern all open slots until a change takes effect. Until then, grants of the new voters are no lease.
+/// The old voters govern all open slots until a change takes effect. Until then, the leader needs their grants for a lease.
 #[test]
 fn lease_before_change_takes_effect_needs_old_voters() {
     let mut cluster = with_learners(with_small_window(3));
