@@ -18,6 +18,7 @@ pub mod proxy;
 pub mod selected;
 pub mod sum;
 pub mod virtual_clock;
+pub mod wait;
 pub mod watched;
 
 use std::path::Path;
