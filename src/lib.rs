@@ -163,6 +163,7 @@ pub mod changes;
 #[cfg(feature = "client")]
 pub mod client;
 mod compat;
+mod compiled;
 pub mod config;
 pub mod disk;
 pub mod engine;
@@ -206,6 +207,9 @@ pub use storage_file::FileLog;
 #[cfg(feature = "tcp")]
 #[doc(inline)]
 pub use transport_tcp::Tcp;
+
+#[doc(hidden)]
+pub use crate::compiled::COMPILED_ENGINES;
 
 compat::released_root_paths!();
 

@@ -45,6 +45,7 @@
 //! * **One cluster.** A node exchanges data only with nodes that have the same cluster ID, and all replicas start from the same state.
 //! * **Bounded memory.** Requests, cached entries and entries being applied each have a budget in bytes. See [`NodeConfig`].
 
+mod any_log;
 mod backup;
 mod compat;
 mod disk;
@@ -76,6 +77,8 @@ pub use compat::MemoryLogs;
 pub use disk::{ApplyBatch, DiskError, DiskQueryable, DiskSnapshot, DiskStateMachine, Export, OnDisk};
 pub use handle::Node;
 pub use handle::changes::{Change, ChangeError, Changes};
+#[doc(hidden)]
+pub use handle::erased::{AnyNode, Erased};
 pub use handle::health::HealthCheckGuard;
 #[doc(hidden)]
 pub use handle::log_position::LogPosition;
@@ -113,6 +116,8 @@ pub use start::choice::Choice;
 pub use start::engine_kind::EngineKind;
 pub use start::group_builder::GroupBuilder;
 pub use start::host_builder::HostBuilder;
+#[doc(hidden)]
+pub use start::launch::CompiledEngine;
 pub use start::restore_backup::{OpenBackup, restore_backup};
 pub use start::unsafe_recovery::{NewCluster, UnsafeRecovery};
 pub use start::write_backup::write_backup;

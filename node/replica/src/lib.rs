@@ -60,10 +60,12 @@ pub use compat::{CompactionPolicy, Options, Start};
 // Internals for `quorate-node`.
 #[doc(hidden)]
 pub use {
+    applier::AnyApplier,
     applier::NEEDS_DISK_STATE,
     applier::catch_panic,
     applier::disk::REPLACE_NODE,
     applier::initial_snapshot::{initial_version, write_initial_snapshot},
+    applier::machine::{AnyDatabase, AnyMachine},
     applier::skipped::Skipped,
     config::FRAME_OVERHEAD_BYTES,
     control_entry::{Announcement, NOOP_SESSION, PendingTimer, TIMER_SESSION},
@@ -79,7 +81,7 @@ pub use {
     replica::quiescence::Activity,
     replica::requests::proposals::APPLY_BEHIND,
     replica::warnings::Warnings,
-    reply::UNIQUE_SESSION,
+    reply::{AnyReply, AnyResponse, ReplySink, UNIQUE_SESSION},
     snapshot_header::SnapshotHeader,
     status::{RUNTIME_GONE, SHUT_DOWN},
 };

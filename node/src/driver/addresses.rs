@@ -1,14 +1,14 @@
 //! Validates the addresses in admin requests with the transport, before they are replicated to all members.
 
-use consensus_api::{Engine, Error, LogStorage, Membership, StateMachine, Transport, TransportError};
+use consensus_api::{Engine, Error, LogStorage, Membership, Transport, TransportError};
 use replica::AdminRequest;
 
 use crate::driver::Driver;
 
-impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
+impl<E: Engine> Driver<E> {
     /// Returns `admin_request` with its addresses validated and normalized by the transport.
     pub(crate) fn check_addresses(&self, admin_request: AdminRequest) -> Result<AdminRequest, Error> {
-        let checked = check(admin_request, self.replica.engine().membership(), &self.transport);
+        let checked = check(admin_request, self.replica.engine().membership(), &*self.transport);
         checked.map_err(|error| Error::Refused { reason: error.to_string() })
     }
 }
@@ -17,7 +17,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
 fn check(
     admin_request: AdminRequest,
     current: &Membership,
-    transport: &impl Transport,
+    transport: &dyn Transport,
 ) -> Result<AdminRequest, TransportError> {
     Ok(match admin_request {
         AdminRequest::AddLearner { node, address } => {

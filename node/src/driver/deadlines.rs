@@ -7,14 +7,13 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use consensus_api::{Error, StateMachine, Time};
+use consensus_api::{Error, Time};
 use replica::{ApplyWork, Tickets};
 
 use crate::handle::permit::Permit;
 use crate::handle::responder::Responder;
 use crate::handle::ticket::{ProposalTicket, ReadFn, ReadTicket, Waiter};
 use crate::lock::lock;
-use crate::worker::ApplyWorkOf;
 
 /// Minimum interval between 2 scans of the pending requests. A request fails at most this long after its deadline.
 const SCAN_INTERVAL: Duration = Duration::from_millis(20);
@@ -33,13 +32,13 @@ trait Expire: Send + Sync {
     fn expire(&self, now: Time, timeout: Duration) -> Time;
 }
 
-impl<A: Send> Expire for Mutex<Responder<A>> {
+impl Expire for Mutex<Responder> {
     fn expire(&self, now: Time, _: Duration) -> Time {
         lock(self).expire(now)
     }
 }
 
-impl<S> Expire for Mutex<Option<ReadTicket<S>>> {
+impl Expire for Mutex<Option<ReadTicket>> {
     fn expire(&self, now: Time, timeout: Duration) -> Time {
         let mut slot = lock(self);
         if let Some(read) = slot.take_if(|read| read.deadline <= now) {
@@ -51,7 +50,7 @@ impl<S> Expire for Mutex<Option<ReadTicket<S>>> {
 
 impl Deadlines {
     /// Replaces the tickets of an entry with a single ticket that forwards the responses to them.
-    pub(crate) fn share_entry<S: StateMachine>(&mut self, work: &mut ApplyWorkOf<S>) {
+    pub(crate) fn share_entry(&mut self, work: &mut ApplyWork<ProposalTicket>) {
         let ApplyWork::Entry { entry, tickets } = work else { return };
         let Some(permit) = Permit::merged(tickets.as_mut_slice().iter_mut().map(|ticket| &mut ticket.permit))
         else {
@@ -66,10 +65,10 @@ impl Deadlines {
     }
 
     /// Returns a function that takes the read, unless the read has timed out before.
-    pub(crate) fn share_read<S: StateMachine>(
+    pub(crate) fn share_read(
         &mut self,
-        read: ReadTicket<S>,
-    ) -> impl FnOnce() -> Option<ReadTicket<S>> + Send + use<S> {
+        read: ReadTicket,
+    ) -> impl FnOnce() -> Option<ReadTicket> + Send + use<> {
         let deadline = read.deadline;
         let slot = Arc::new(Mutex::new(Some(read)));
         self.push(Arc::downgrade(&slot) as _, deadline);
@@ -77,7 +76,7 @@ impl Deadlines {
     }
 
     /// Returns a read for the worker that runs `read`, unless that has timed out before.
-    pub(crate) fn share_with_worker<S: StateMachine>(&mut self, read: ReadTicket<S>) -> ReadTicket<S> {
+    pub(crate) fn share_with_worker(&mut self, read: ReadTicket) -> ReadTicket {
         let (permit, take) = (read.permit.empty(), self.share_read(read));
         let run = ReadFn::Applier(Box::new(move |applier| match (take(), applier) {
             (Some(read), Ok(applier)) => read.run(applier),

@@ -1,12 +1,12 @@
 //! Executes the replica's outputs: log writes, frames, state machine work and responses to clients.
 
-use consensus_api::{Engine, LogReader, LogStorage, SendError, StateMachine, Time, Transport};
+use consensus_api::{Engine, LogReader, LogStorage, SendError, Time, Transport};
 use replica::{Action, FRAME_OVERHEAD_BYTES};
 
 use crate::driver::Driver;
 use crate::driver::snapshot_io::{ChunkRequest, SnapshotIo};
 
-impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
+impl<E: Engine> Driver<E> {
     /// Executes the replica's outputs. Returns whether that gave the replica new input, so that it should advance again.
     pub(crate) fn execute_outputs(&mut self, now: &mut Time) -> bool {
         let written = self.replica.direct_outputs().write.is_some() && self.write(now);
@@ -47,7 +47,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         let works = &mut self.replica.direct_outputs().apply;
         if !works.is_empty() {
             if !self.worker.is_inline() {
-                works.iter_mut().for_each(|work| self.deadlines.share_entry::<S>(work));
+                works.iter_mut().for_each(|work| self.deadlines.share_entry(work));
             }
             is_alive &= self.worker.apply(works, &mut self.inputs.feedback);
         }

@@ -4,7 +4,7 @@ use std::mem;
 use std::sync::Weak;
 
 use consensus_api::health::Findings;
-use consensus_api::{Engine, LogStorage, LogTime, StateMachine, Time, Transport};
+use consensus_api::{Engine, LogStorage, LogTime, Time, Transport};
 use replica::{Health, MemberReport, Replica, Status};
 use tokio::sync::oneshot;
 
@@ -48,7 +48,7 @@ pub(super) fn next_periodic_check<E: Engine, P, R>(replica: &Replica<E, P, R>, n
     if interval.is_zero() || replica.is_hosted() { Time::MAX } else { now + interval }
 }
 
-impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
+impl<E: Engine> Driver<E> {
     /// Returns the time at which [`check_health`](Self::check_health) has work.
     #[inline]
     pub(super) fn health_deadline(&self) -> Time {

@@ -1,11 +1,11 @@
 //! The parts of a driver's round that apply only to a group of a host.
 
-use consensus_api::{Engine, LogStorage, StateMachine, Time, Transport, TransportEvent};
+use consensus_api::{Engine, Time, TransportEvent};
 
 use crate::driver::Driver;
 use crate::host::hosted_group::HostedGroup;
 
-impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
+impl<E: Engine> Driver<E> {
     /// Passes the host's notices and host heartbeats to the replica.
     pub(super) fn take_notices(&mut self, now: Time) {
         let Some(hosted) = &mut self.hosted else { return };

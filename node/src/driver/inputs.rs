@@ -4,9 +4,7 @@ use std::mem;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use consensus_api::{
-    Entry, Error, LogStorage, StateMachine, StorageError, Transport, TransportEvent, WriteSeq,
-};
+use consensus_api::{Entry, Error, LogStorage, StorageError, Transport, TransportEvent, WriteSeq};
 use futures::channel::mpsc::UnboundedReceiver;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -14,6 +12,7 @@ use futures::{Stream, StreamExt};
 use replica::{Load, RUNTIME_GONE};
 use tokio::sync::mpsc;
 
+use crate::any_log::AnyLog;
 use crate::driver::snapshot_io::ChunkReport;
 use crate::handle::budget::Budget;
 use crate::handle::permit::PermitIssuer;
@@ -25,8 +24,8 @@ use crate::worker::Feedback;
 pub(crate) type Loading = BoxFuture<'static, (Load, Result<Vec<Entry>, StorageError>)>;
 
 /// The event sources of a driver, and the events collected from them.
-pub(crate) struct Inputs<S: StateMachine> {
-    receiver: RequestReceiver<S>,
+pub(crate) struct Inputs {
+    receiver: RequestReceiver,
     pub(crate) issuer: PermitIssuer,
     from_worker: UnboundedReceiver<Feedback>,
     /// The reports of the snapshot I/O task. Created on first use.
@@ -34,7 +33,7 @@ pub(crate) struct Inputs<S: StateMachine> {
     /// The log reads in flight. Created on first use.
     loading: Option<FuturesUnordered<Loading>>,
     readiness: Sources,
-    pub(crate) requests: Vec<Request<S>>,
+    pub(crate) requests: Vec<Request>,
     /// Whether all handles are dropped, so that no more requests can arrive.
     pub(crate) abandoned: bool,
     pub(crate) arrivals: Vec<TransportEvent>,
@@ -45,21 +44,21 @@ pub(crate) struct Inputs<S: StateMachine> {
 }
 
 /// The receiving end of the request channel. Dropping it fails the queued requests.
-pub(crate) struct RequestReceiver<S: StateMachine> {
-    from_handles: mpsc::UnboundedReceiver<Request<S>>,
-    budget: Arc<Budget<Request<S>>>,
+pub(crate) struct RequestReceiver {
+    from_handles: mpsc::UnboundedReceiver<Request>,
+    budget: Arc<Budget<Request>>,
 }
 
-impl<S: StateMachine> RequestReceiver<S> {
+impl RequestReceiver {
     pub(crate) const fn new(
-        from_handles: mpsc::UnboundedReceiver<Request<S>>,
-        budget: Arc<Budget<Request<S>>>,
+        from_handles: mpsc::UnboundedReceiver<Request>,
+        budget: Arc<Budget<Request>>,
     ) -> Self {
         Self { from_handles, budget }
     }
 
     /// Closes the channel and the budget. Returns the requests that were queued.
-    fn close(&mut self) -> Vec<Request<S>> {
+    fn close(&mut self) -> Vec<Request> {
         let mut unreceived: Vec<_> = self.budget.close().collect();
         self.from_handles.close();
         while let Ok(request) = self.from_handles.try_recv() {
@@ -84,8 +83,8 @@ struct Sources {
 /// Maximum number of events per source and round.
 const INPUTS_MAX: usize = 1024;
 
-impl<S: StateMachine> Inputs<S> {
-    pub(crate) fn new(receiver: RequestReceiver<S>, from_worker: UnboundedReceiver<Feedback>) -> Self {
+impl Inputs {
+    pub(crate) fn new(receiver: RequestReceiver, from_worker: UnboundedReceiver<Feedback>) -> Self {
         let budget = receiver.budget.clone();
         Self {
             receiver,
@@ -136,7 +135,7 @@ impl<S: StateMachine> Inputs<S> {
     }
 
     /// Polls the log, if it may be ready.
-    pub(crate) fn poll_log(&mut self, log: &mut impl LogStorage) {
+    pub(crate) fn poll_log(&mut self, log: &mut AnyLog) {
         if let Poll::Ready(durable) = self.readiness.log.poll(|cx| log.poll_durable(cx)) {
             self.durable = Some(durable);
         }
@@ -147,8 +146,8 @@ impl<S: StateMachine> Inputs<S> {
     pub(crate) fn poll(
         &mut self,
         takes_requests: bool,
-        mut transport: Option<&mut impl Transport>,
-        log: Option<&mut impl LogStorage>,
+        mut transport: Option<&mut dyn Transport>,
+        log: Option<&mut AnyLog>,
     ) -> bool {
         let was_abandoned = self.abandoned;
         if takes_requests {
@@ -203,7 +202,7 @@ impl<S: StateMachine> Inputs<S> {
     }
 
     /// Closes the request channel. Returns the requests that the replica has not received.
-    pub(crate) fn close(&mut self) -> Vec<Request<S>> {
+    pub(crate) fn close(&mut self) -> Vec<Request> {
         let mut unreceived = mem::take(&mut self.requests);
         unreceived.iter().for_each(|request| self.receiver.budget.release(request.bytes()));
         unreceived.extend(self.receiver.close());
@@ -211,7 +210,7 @@ impl<S: StateMachine> Inputs<S> {
     }
 }
 
-impl<S: StateMachine> Drop for RequestReceiver<S> {
+impl Drop for RequestReceiver {
     /// Fails the queued requests of a node whose runtime was dropped.
     fn drop(&mut self) {
         for request in self.close() {
@@ -242,16 +241,14 @@ mod tests {
     use replica::LoadPurpose;
 
     use super::*;
-    use crate::fixtures::Idle;
-    use crate::{LocalNetwork, MemoryLog};
+    use crate::LocalNetwork;
 
     #[test]
     fn load_without_wake_up_is_polled() {
         let (handles, worker) = (Budget::channel(0, None), futures::channel::mpsc::unbounded());
-        let mut inputs = Inputs::<Idle>::new(RequestReceiver::new(handles.2, handles.0), worker.1);
+        let mut inputs = Inputs::new(RequestReceiver::new(handles.2, handles.0), worker.1);
         let mut transport = LocalNetwork::new().transport(1);
-        let mut has_events =
-            |inputs: &mut Inputs<Idle>| inputs.poll(true, Some(&mut transport), None::<&mut MemoryLog>);
+        let mut has_events = |inputs: &mut Inputs| inputs.poll(true, Some(&mut transport), None);
         for _ in 0..2 {
             assert!(!has_events(&mut inputs));
             let range = Index(1)..Index(2);

@@ -25,14 +25,15 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use consensus_api::{
-    Clock, DiskSpace, Engine, Error, Index, LogStorage, LogTime, SnapshotStorage, StateMachine, Time,
-    Transport, TransportEvent,
+    Clock, DiskSpace, Engine, Error, Index, LogStorage, LogTime, SnapshotStorage, Time, Transport,
+    TransportEvent,
 };
 use futures::channel::mpsc::UnboundedReceiver;
 use replica::Replica;
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 
+use crate::any_log::AnyLog;
 use crate::driver::batcher::Batcher;
 use crate::driver::deadlines::Deadlines;
 use crate::driver::health::{HealthMonitor, next_periodic_check};
@@ -47,18 +48,19 @@ use crate::timer::DriverTimer;
 use crate::worker::Feedback;
 use crate::worker::port::WorkerPort;
 
-/// The state of a running node's task.
-pub(crate) struct Driver<S: StateMachine, E: Engine, L: LogStorage, T> {
-    pub(crate) replica: Replica<E, ProposalTicket<S::Response>, ReadTicket<S>>,
-    pub(crate) log: L,
-    pub(crate) transport: T,
+/// The state of a running node's task. It knows only the type of its engine, so that it is compiled
+/// once for each engine, and not for each service.
+pub(crate) struct Driver<E: Engine> {
+    pub(crate) replica: Replica<E, ProposalTicket, ReadTicket>,
+    pub(crate) log: AnyLog,
+    pub(crate) transport: Box<dyn Transport>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) timer: DriverTimer,
-    pub(crate) inputs: Inputs<S>,
-    pub(crate) worker: WorkerPort<S>,
+    pub(crate) inputs: Inputs,
+    pub(crate) worker: WorkerPort,
     deadlines: Deadlines,
     /// Set for a state on disk.
-    disk_reads: Option<Box<DiskReads<S>>>,
+    disk_reads: Option<Box<DiskReads>>,
     /// The snapshots that transfers read and write.
     transfer_storage: Arc<dyn SnapshotStorage>,
     pub(crate) snapshot_io: Option<Box<SnapshotIoHandle>>,
@@ -84,13 +86,13 @@ pub(crate) struct Driver<S: StateMachine, E: Engine, L: LogStorage, T> {
 }
 
 /// The parts of a [`Driver`], except for its worker.
-pub(crate) struct DriverParts<S: StateMachine, E: Engine, L, T> {
-    pub(crate) replica: Replica<E, ProposalTicket<S::Response>, ReadTicket<S>>,
-    pub(crate) log: L,
-    pub(crate) transport: T,
+pub(crate) struct DriverParts<E: Engine> {
+    pub(crate) replica: Replica<E, ProposalTicket, ReadTicket>,
+    pub(crate) log: AnyLog,
+    pub(crate) transport: Box<dyn Transport>,
     pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) receiver: RequestReceiver<S>,
-    pub(crate) disk_reads: Option<Box<DiskReads<S>>>,
+    pub(crate) receiver: RequestReceiver,
+    pub(crate) disk_reads: Option<Box<DiskReads>>,
     pub(crate) transfer_storage: Arc<dyn SnapshotStorage>,
     pub(crate) publisher: StatusPublisher,
     pub(crate) metrics: Metrics,
@@ -119,10 +121,10 @@ const ADVANCES_MAX: usize = 4;
 /// Minimum interval between wall-clock readings. Log time has a resolution of 1 ms.
 const WALL_READ_EVERY: Duration = Duration::from_micros(250);
 
-impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
+impl<E: Engine> Driver<E> {
     pub(crate) fn new(
-        parts: DriverParts<S, E, L, T>,
-        worker: WorkerPort<S>,
+        parts: DriverParts<E>,
+        worker: WorkerPort,
         feedback: UnboundedReceiver<Feedback>,
     ) -> Self {
         let DriverParts {
@@ -212,7 +214,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         // A log has something to report only while it writes or waits for free space.
         let log = (self.replica.is_writing() || self.log.room() != DiskSpace::Ample).then_some(&mut self.log);
         // Backpressure: not every engine waits for this node's disk before sending more. Frames stay in the transport's bounded queue.
-        let transport = (!self.replica.is_log_behind()).then_some(&mut self.transport);
+        let transport = (!self.replica.is_log_behind()).then_some(&mut *self.transport);
         self.inputs.poll(takes_requests, transport, log)
     }
 
@@ -247,7 +249,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             self.publisher.publish_end(&self.replica, &cause);
             return ControlFlow::Break(());
         }
-        if self.publisher.publish_if_due(&self.replica, &self.transport, *now) {
+        if self.publisher.publish_if_due(&self.replica, &*self.transport, *now) {
             self.metrics.set_gauges(&self.gauges());
         }
         self.metrics.touch(*now);

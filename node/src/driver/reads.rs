@@ -3,9 +3,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use consensus_api::database::Database;
-use consensus_api::{Engine, Failure, LogStorage, SnapshotStorage, StateMachine, Time, Transport};
-use replica::{Applier, catch_panic};
+use consensus_api::{Engine, Failure, SnapshotStorage, Time, Transport};
+use replica::{AnyApplier, AnyDatabase, catch_panic};
 use tokio::sync::mpsc;
 
 use crate::disk::snapshots::{CopyPools, DiskSnapshots, TakeView, View};
@@ -15,16 +14,16 @@ use crate::handle::ticket::ReadFn;
 use crate::pool::Pool;
 
 /// The database of a state on disk, and the threads that read it.
-pub(crate) struct DiskReads<S> {
-    database: Arc<dyn Database<S>>,
+pub(crate) struct DiskReads {
+    database: Arc<dyn AnyDatabase>,
     pool: Arc<Pool>,
     /// Each read and each export holds a clone of this sender.
     running: mpsc::Sender<()>,
     finished: mpsc::Receiver<()>,
 }
 
-impl<S: StateMachine> DiskReads<S> {
-    pub(crate) fn new(database: Arc<dyn Database<S>>, pool: Arc<Pool>) -> Self {
+impl DiskReads {
+    pub(crate) fn new(database: Arc<dyn AnyDatabase>, pool: Arc<Pool>) -> Self {
         let (running, finished) = mpsc::channel(1);
         Self { database, pool, running, finished }
     }
@@ -33,7 +32,7 @@ impl<S: StateMachine> DiskReads<S> {
     pub(crate) fn snapshots(
         &self,
         checkpoints: Arc<dyn SnapshotStorage>,
-        requests: mpsc::WeakUnboundedSender<Request<S>>,
+        requests: mpsc::WeakUnboundedSender<Request>,
         pools: CopyPools,
     ) -> DiskSnapshots {
         let running = self.running.downgrade();
@@ -61,7 +60,7 @@ impl<S: StateMachine> DiskReads<S> {
 const STOPPED: &str = "the node has stopped";
 
 /// Takes a view of the database between 2 transactions. Its export holds `running`.
-fn take_view<S: StateMachine>(applier: &Applier<S>, running: mpsc::WeakSender<()>) -> Result<View, Failure> {
+fn take_view(applier: &AnyApplier, running: mpsc::WeakSender<()>) -> Result<View, Failure> {
     let database = applier.database().ok_or_else(|| Failure("the state is not on disk".to_owned()))?;
     let ((mark, prefix), export) =
         (applier.snapshot_of(()).into_prefix()?, catch_panic(|| database.export())?);
@@ -72,7 +71,7 @@ fn take_view<S: StateMachine>(applier: &Applier<S>, running: mpsc::WeakSender<()
     Ok(View { mark, prefix, export })
 }
 
-impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
+impl<E: Engine> Driver<E> {
     /// Takes the reads that do not need the worker out of the replica's outputs. The remaining reads keep their deadlines.
     pub(super) fn route_reads(&mut self) {
         let (applied, is_inline) = (self.replica.applied_index(), self.worker.is_inline());
@@ -90,7 +89,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
                     let (take, held) =
                         (self.deadlines.share_read(ticket), (disk.database.clone(), disk.running.clone()));
                     disk.pool.run(move || {
-                        take().into_iter().for_each(|read| read.run_on(&held.0.view()));
+                        take().into_iter().for_each(|read| read.run_on(&*held.0.view()));
                         drop(held);
                     });
                 }

@@ -3,7 +3,7 @@
 use std::pin::pin;
 use std::task::Context;
 
-use consensus_api::{Engine, Index, LogReader, LogStorage, StateMachine, StorageError, Time, Transport};
+use consensus_api::{Engine, Index, LogReader, LogStorage, StorageError, Time, Transport};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use replica::{AppliedEntries, SHUT_DOWN};
@@ -17,7 +17,7 @@ use crate::handle::ticket::{ProposalTicket, ReadFn, ReadTicket};
 /// Bytes of entries that a change stream reads at once.
 const LOG_READ_BYTES: usize = 1 << 20;
 
-impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
+impl<E: Engine> Driver<E> {
     /// Returns whether this poll receives requests from their channel. If the batcher waits for more, schedules another poll.
     #[inline]
     pub(super) fn takes_requests(&mut self, cx: &mut Context<'_>) -> bool {
@@ -105,7 +105,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     }
 
     /// Runs the node's own work on the thread of the state machine, without budget and deadline.
-    pub(super) fn run_on_applier(&mut self, read: ReadFn<S>) {
+    pub(super) fn run_on_applier(&mut self, read: ReadFn) {
         let ticket = ReadTicket { read, permit: self.inputs.issuer.permit(0), deadline: Time::MAX };
         self.replica.direct_outputs().reads.push(ticket);
     }

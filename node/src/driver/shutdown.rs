@@ -4,7 +4,7 @@ use std::any::Any;
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 
-use consensus_api::{Engine, Error, LogStorage, StateMachine, Time, Transport};
+use consensus_api::{Engine, Error, Time, Transport};
 use futures::FutureExt;
 use replica::{SHUT_DOWN, caught, panic_message};
 use tokio::sync::oneshot;
@@ -13,7 +13,7 @@ use crate::driver::{Driver, Exit};
 use crate::handle::request::Request;
 use crate::host::hosted_group::HostedGroup;
 
-impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
+impl<E: Engine> Driver<E> {
     /// Runs the node until it stops.
     pub(crate) async fn run(mut self: Box<Self>) {
         let cause = loop {

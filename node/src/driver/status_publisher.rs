@@ -102,7 +102,7 @@ impl StatusPublisher {
     pub(crate) fn publish_if_due<E: Engine, P, R>(
         &mut self,
         replica: &Replica<E, P, R>,
-        transport: &impl Transport,
+        transport: &dyn Transport,
         now: Time,
     ) -> bool {
         let current = StatusKey::of(replica, self.connections);
@@ -167,7 +167,7 @@ impl StatusPublisher {
     fn publish<E: Engine, P, R>(
         &mut self,
         replica: &Replica<E, P, R>,
-        transport: &impl Transport,
+        transport: &dyn Transport,
         now: Time,
         published: StatusKey,
     ) {

@@ -174,7 +174,7 @@ mod tests {
     use crate::driver::status_publisher::StatusPublisher;
     use crate::fixtures::{Idle, follower, identity};
     use crate::handle::budget::Budget;
-    use crate::handle::shared::{NodeShared, RequestSender, Resources};
+    use crate::handle::shared::{NodeShared, RequestSender, Resources, ServiceType};
     use crate::handle::ticket::ReadFn;
 
     /// Returns the error of a call whose request the node drops after a panic, before it publishes the cause.
@@ -187,6 +187,7 @@ mod tests {
             snapshots: Weak::<NoSnapshots>::new(),
             clock: std::sync::Arc::new(crate::SystemClock::new()),
             pool: crate::pool::Pool::new("test", 0, runtime.handle().clone()),
+            service: ServiceType::of::<Idle>(),
             database_error: None,
         };
         let shared = NodeShared::new(

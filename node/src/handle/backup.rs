@@ -1,13 +1,10 @@
 //! [`Node::backup`]: writes the committed state to a file or a socket while the node keeps running.
 
-use std::any::type_name;
 use std::io;
 use std::panic::AssertUnwindSafe;
 
 use bytes::Bytes;
-use consensus_api::{
-    Clock, Error, Payload, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotReader, StateMachine, StorageError,
-};
+use consensus_api::{Clock, Error, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotReader, StateMachine, StorageError};
 use futures::FutureExt;
 use replica::{ReadLevel, SnapshotHeader, panic_message};
 use tokio::io::AsyncWrite;
@@ -67,7 +64,7 @@ impl<S: StateMachine, D> Node<S, D> {
                 refused(format!("the backup cannot be written after {done} bytes of the state: {error}"))
             }
         };
-        let writer = BackupWriter::begin(to, &info, &S::Command::form()).await;
+        let writer = BackupWriter::begin(to, &info, &(self.shared().service.command_schema)()).await;
         let mut writer = writer.map_err(write_error(done))?;
         while done < snapshot.len() {
             let chunk = read_chunk(&*snapshot, done).await?;
@@ -85,7 +82,7 @@ impl<S: StateMachine, D> Node<S, D> {
         Ok(BackupInfo {
             cluster: self.cluster().clone(),
             engine: self.shared().engine.0.to_owned(),
-            service: type_name::<S>().to_owned(),
+            service: self.shared().service.name.to_owned(),
             index: snapshot.mark().index,
             log_time: header.time,
             taken_at: SystemClock::new().wall(),

@@ -40,7 +40,8 @@ impl<S: StateMachine, D> Node<S, D> {
         I: IntoIterator<Item = S::Command>,
     {
         let submitted = self.encode_batch(commands).map(|(count, commands)| {
-            let request = move |commands, bytes| Request::propose_batch(count, commands, bytes);
+            let request =
+                move |commands, bytes| Request::propose_batch::<S::Response>(count, commands, bytes);
             (count > 0).then(|| self.submit(Ok(commands), request, |(_, responses)| responses))
         });
         async move {

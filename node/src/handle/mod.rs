@@ -5,6 +5,7 @@ mod backup;
 mod batch;
 pub(crate) mod budget;
 pub(crate) mod changes;
+pub(crate) mod erased;
 pub(crate) mod health;
 pub(crate) mod host_budget;
 pub(crate) mod log_position;
@@ -23,7 +24,6 @@ use std::convert::identity;
 use std::fmt;
 use std::future::Future;
 use std::marker::PhantomData;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -43,19 +43,19 @@ use crate::handle::ticket::{ReadFn, WriteResult};
 ///
 /// `S` is the state machine. `D` is the default engine of [`builder`](Self::builder). The node itself may run another engine.
 pub struct Node<S: StateMachine, D = ()> {
-    shared: Arc<NodeShared<S>>,
-    default_engine: PhantomData<fn() -> D>,
+    shared: Arc<NodeShared>,
+    types: PhantomData<fn() -> (S, D)>,
 }
 
 /// Bytes of the request budget that a read takes, in addition to the overhead of every request.
 const READ_BYTES: usize = 128;
 
 impl<S: StateMachine, D> Node<S, D> {
-    pub(crate) fn new(shared: NodeShared<S>) -> Self {
-        Self { shared: Arc::new(shared), default_engine: PhantomData }
+    pub(crate) fn new(shared: NodeShared) -> Self {
+        Self { shared: Arc::new(shared), types: PhantomData }
     }
 
-    pub(crate) fn shared(&self) -> &NodeShared<S> {
+    pub(crate) fn shared(&self) -> &NodeShared {
         &self.shared
     }
 
@@ -67,7 +67,7 @@ impl<S: StateMachine, D> Node<S, D> {
     /// Returns a handle to the same node without the default engine in its type. Use it to store nodes with different default engines.
     #[must_use]
     pub fn of_any_engine(&self) -> Node<S> {
-        Node { shared: self.shared.clone(), default_engine: PhantomData }
+        Node { shared: self.shared.clone(), types: PhantomData }
     }
 
     /// Returns the name of the node's cluster.
@@ -92,7 +92,7 @@ impl<S: StateMachine, D> Node<S, D> {
         &self,
         command: S::Command,
     ) -> impl Future<Output = Result<S::Response, Error>> + Send + use<S, D> {
-        self.submit(self.encode(command), Request::propose, |(_, response)| response)
+        self.submit(self.encode(command), Request::propose::<S::Response>, |(_, response)| response)
     }
 
     /// Proposes a command like [`propose`](Self::propose), and also returns its log index. A read at [`ReadLevel::AtLeast`] with that index
@@ -104,7 +104,7 @@ impl<S: StateMachine, D> Node<S, D> {
         &self,
         command: S::Command,
     ) -> impl Future<Output = Result<(Index, S::Response), Error>> + Send + use<S, D> {
-        self.submit(self.encode(command), Request::propose, identity)
+        self.submit(self.encode(command), Request::propose::<S::Response>, identity)
     }
 
     /// Proposes a request of a client session. The encoded `command` is applied exactly once, however often and on whichever nodes it is
@@ -188,7 +188,7 @@ impl<S: StateMachine, D> Node<S, D> {
     ) -> impl Future<Output = Result<B, Error>> + Send + use<S, D, A, R, B, T>
     where
         A: Send + 'static,
-        R: FnOnce(Bytes, usize) -> WithReceiver<S, A> + Send + 'static,
+        R: FnOnce(Bytes, usize) -> WithReceiver<A> + Send + 'static,
         B: Send + 'static,
         T: FnOnce((Index, A)) -> B + Send + 'static,
     {
@@ -242,7 +242,7 @@ impl<S: StateMachine, D> Node<S, D> {
                     .unwrap_or_else(|| Err(about_to_agree(version)))?;
             }
             let bytes = self.shared.cost_of(command.len());
-            let (request, response) = Request::propose(command, bytes);
+            let (request, response) = Request::propose::<S::Response>(command, bytes);
             self.shared.try_submit(bytes, request)?;
             Ok(response)
         });
@@ -294,22 +294,17 @@ impl<S: StateMachine, D> Node<S, D> {
         A: Send + 'static,
         F: FnOnce(&S) -> A + Send + 'static,
     {
-        let (sender, receiver) = oneshot::channel();
-        let read = move |state: Result<&S, Error>| {
-            let run =
-                |state| catch_unwind(AssertUnwindSafe(|| read(state))).map_err(|_| reads::read_panicked());
-            let unsent = sender.send(state.and_then(run));
-            // If the caller has stopped waiting, the result is dropped here, which may panic too.
-            let _ = catch_unwind(AssertUnwindSafe(|| drop(unsent)));
-        };
-        self.submit_read(level, ReadFn::State(Box::new(read)), receiver)
+        let (read, receiver) = reads::on_state(move |state| {
+            read(state.downcast_ref().expect("a handle has the type of its node's state machine"))
+        });
+        self.submit_read(level, read, receiver)
     }
 
     /// Sends a read to the node, and returns the future of its result. `receiver` gets that result.
     fn submit_read<A: Send + 'static>(
         &self,
         level: ReadLevel,
-        read: ReadFn<S>,
+        read: ReadFn,
         receiver: oneshot::Receiver<Result<A, Error>>,
     ) -> impl Future<Output = Result<A, Error>> + Send + use<S, D, A> {
         let shared = self.shared.clone();
@@ -370,8 +365,8 @@ impl<S: StateMachine, D> Node<S, D> {
     fn check(&self, command: Bytes) -> Result<Encoded, Error> {
         let bytes = self.check_size(command)?;
         let unreadable = |error| Error::Refused { reason: format!("the command does not decode: {error}") };
-        let command = S::Command::decode(bytes.clone()).map_err(unreadable)?;
-        Ok(Encoded { bytes, version: S::version_needed(&command) })
+        let version = (self.shared.service.version_needed)(bytes.clone()).map_err(unreadable)?;
+        Ok(Encoded { bytes, version })
     }
 
     fn check_size(&self, command: Bytes) -> Result<Bytes, Error> {
@@ -401,7 +396,7 @@ fn about_to_agree(version: u32) -> Error {
 
 impl<S: StateMachine, D> Clone for Node<S, D> {
     fn clone(&self) -> Self {
-        Self { shared: self.shared.clone(), default_engine: PhantomData }
+        Self { shared: self.shared.clone(), types: PhantomData }
     }
 }
 

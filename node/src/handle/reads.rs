@@ -1,5 +1,7 @@
 //! The methods of [`Node`] that read beside the state machine: the read barrier, queries on a view, and the members with their labels.
 
+use std::any::Any;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
@@ -28,6 +30,17 @@ impl<S: StateMachine, D> Node<S, D> {
     ) -> impl Future<Output = Result<Index, Error>> + Send + use<S, D> {
         let (sender, receiver) = oneshot::channel();
         self.submit_read(level, ReadFn::Barrier(sender), receiver)
+    }
+
+    /// Runs a read like [`read_at`](Self::read_at), without the type of the state machine.
+    #[doc(hidden)]
+    pub async fn read_erased<A: Send + 'static>(
+        &self,
+        level: ReadLevel,
+        read: impl FnOnce(&dyn Any) -> A + Send + 'static,
+    ) -> Result<A, Error> {
+        let (read, receiver) = on_state(read);
+        self.submit_read(level, read, receiver).await
     }
 
     /// Returns the members with their labels, sorted by ID, as of a state at `level`. A member's labels appear soon after it has started.
@@ -106,6 +119,20 @@ impl<S: StateMachine, D> Node<S, D> {
     }
 }
 
-pub(super) fn read_panicked() -> Error {
+/// Returns a read that runs `read` on the state machine, and the receiver of its result.
+pub(super) fn on_state<A: Send + 'static>(
+    read: impl FnOnce(&dyn Any) -> A + Send + 'static,
+) -> (ReadFn, oneshot::Receiver<Result<A, Error>>) {
+    let (sender, receiver) = oneshot::channel();
+    let read = move |state: Result<&dyn Any, Error>| {
+        let run = |state| catch_unwind(AssertUnwindSafe(|| read(state))).map_err(|_| read_panicked());
+        let unsent = sender.send(state.and_then(run));
+        // If the caller has stopped waiting, the result is dropped here, which may panic too.
+        let _ = catch_unwind(AssertUnwindSafe(|| drop(unsent)));
+    };
+    (ReadFn::State(Box::new(read)), receiver)
+}
+
+fn read_panicked() -> Error {
     Error::Refused { reason: "the read panicked".to_owned() }
 }

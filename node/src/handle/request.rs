@@ -4,7 +4,7 @@ use std::sync::Weak;
 
 use bytes::Bytes;
 use consensus_api::health::Findings;
-use consensus_api::{Entry, Error, Index, Membership, NodeId, SessionOp, StateMachine, StorageError};
+use consensus_api::{Entry, Error, Index, Membership, NodeId, SessionOp, StorageError};
 use futures::future::BoxFuture;
 use replica::{AdminRequest, Health, MemberReport, ReadLevel, SessionAnswer};
 use tokio::sync::oneshot;
@@ -15,13 +15,13 @@ use crate::metrics::Counts;
 
 /// A request to the driver. `bytes` is the part of the budget that the request holds. Large and rare fields are boxed to keep the enum
 /// small.
-pub(crate) enum Request<S: StateMachine> {
-    Propose { command: Bytes, waiter: Waiter<S::Response>, bytes: usize },
-    ProposeBatch { count: u32, commands: Bytes, waiter: Waiter<S::Response>, bytes: usize },
-    ProposeInSession { op: Box<SessionOp>, command: Bytes, waiter: Waiter<S::Response>, bytes: usize },
-    Read { level: ReadLevel, read: ReadFn<S>, bytes: usize },
+pub(crate) enum Request {
+    Propose { command: Bytes, waiter: Waiter, bytes: usize },
+    ProposeBatch { count: u32, commands: Bytes, waiter: Waiter, bytes: usize },
+    ProposeInSession { op: Box<SessionOp>, command: Bytes, waiter: Waiter, bytes: usize },
+    Read { level: ReadLevel, read: ReadFn, bytes: usize },
     Administer { admin_request: Box<AdminRequest>, response: oneshot::Sender<Result<(), Error>> },
-    OnApplier(ReadFn<S>),
+    OnApplier(ReadFn),
     ReadLog { first: Index, response: oneshot::Sender<LogRead> },
     Members(oneshot::Sender<Membership>),
     LogPosition(oneshot::Sender<BoxFuture<'static, Result<LogPosition, StorageError>>>),
@@ -48,21 +48,21 @@ pub(crate) enum HealthRequest {
 pub(crate) type LogRead = Result<Option<BoxFuture<'static, Result<Vec<Entry>, StorageError>>>, Index>;
 
 /// A request, and the receiver of its response.
-pub(crate) type WithReceiver<S, A> = (Request<S>, oneshot::Receiver<WriteResult<A>>);
+pub(crate) type WithReceiver<A> = (Request, oneshot::Receiver<WriteResult<A>>);
 
-impl<S: StateMachine> Request<S> {
+impl Request {
     /// Returns a request to propose a command. The request holds `bytes` of the budget.
-    pub(crate) fn propose(command: Bytes, bytes: usize) -> WithReceiver<S, S::Response> {
+    pub(crate) fn propose<A: Send + 'static>(command: Bytes, bytes: usize) -> WithReceiver<A> {
         let (response, receiver) = oneshot::channel();
-        (Self::Propose { command, waiter: Waiter::Command(response), bytes }, receiver)
+        (Self::Propose { command, waiter: Waiter::Commands(Box::new(response)), bytes }, receiver)
     }
 
     /// Returns a request to propose `count` commands atomically. `commands` are encoded as in an entry.
-    pub(crate) fn propose_batch(
+    pub(crate) fn propose_batch<A: Send + 'static>(
         count: u32,
         commands: Bytes,
         bytes: usize,
-    ) -> WithReceiver<S, Vec<S::Response>> {
+    ) -> WithReceiver<Vec<A>> {
         let (responses, receiver) = oneshot::channel();
         (
             Self::ProposeBatch {
@@ -81,7 +81,7 @@ impl<S: StateMachine> Request<S> {
         command: Bytes,
         bytes: usize,
         keep: impl FnOnce(SessionAnswer) -> T + Send + 'static,
-    ) -> WithReceiver<S, T> {
+    ) -> WithReceiver<T> {
         let (response, receiver) = SessionWaiter::new(keep);
         (
             Self::ProposeInSession { op: Box::new(op), command, waiter: Waiter::Session(response), bytes },

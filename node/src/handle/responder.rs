@@ -1,29 +1,28 @@
 //! [`Responder`]: delivers the responses of an entry to the clients that wait for them.
 
 use consensus_api::{Error, Index, Time};
-use replica::{APPLY_BEHIND, Reply, Tickets};
+use replica::{APPLY_BEHIND, AnyReply, Tickets};
 
 use crate::handle::ticket::ProposalTicket;
 
 /// The tickets of an entry, in the order of its commands.
-#[derive(Debug)]
-pub(crate) struct Responder<A> {
+pub(crate) struct Responder {
     index: Index,
-    tickets: Tickets<ProposalTicket<A>>,
+    tickets: Tickets<ProposalTicket>,
     /// The ticket of an atomic batch that expects more responses.
-    unfinished: Option<ProposalTicket<A>>,
+    unfinished: Option<ProposalTicket>,
     /// Number of responses to drop, because their atomic batch timed out after its first response.
     unwanted: u32,
 }
 
-impl<A> Responder<A> {
-    pub(crate) const fn new(index: Index, tickets: Tickets<ProposalTicket<A>>) -> Self {
+impl Responder {
+    pub(crate) const fn new(index: Index, tickets: Tickets<ProposalTicket>) -> Self {
         Self { index, tickets, unfinished: None, unwanted: 0 }
     }
 
     /// Delivers the response to the next command.
     #[inline]
-    pub(crate) fn respond(&mut self, reply: Reply<A>) {
+    pub(crate) fn respond(&mut self, reply: AnyReply<'_>) {
         if self.unwanted > 0 {
             self.unwanted -= 1;
         } else if let Some(ticket) = self.unfinished.take().or_else(|| self.tickets.next().flatten()) {
@@ -33,7 +32,7 @@ impl<A> Responder<A> {
 
     /// Fails the tickets whose deadline has passed, and returns the next deadline. The tickets are in the order of their deadlines.
     pub(crate) fn expire(&mut self, now: Time) -> Time {
-        let is_expired = |ticket: &ProposalTicket<A>| ticket.deadline <= now;
+        let is_expired = |ticket: &ProposalTicket| ticket.deadline <= now;
         if let Some(ticket) = self.unfinished.take_if(|ticket| is_expired(ticket)) {
             self.unwanted = ticket.responses_left();
             ticket.fail(Error::OutcomeUnknown { reason: APPLY_BEHIND });

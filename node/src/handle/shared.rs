@@ -1,13 +1,15 @@
 //! [`NodeShared`]: the state that all handles of a node share.
 
+use std::any::{TypeId, type_name};
 use std::future::poll_fn;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use bytes::Bytes;
 use consensus_api::database::LastError;
 use consensus_api::{
-    Clock, ClusterName, EngineName, Error, GroupId, Identity, LogTime, NodeId, SnapshotStorage, StateMachine,
-    Time, Timing,
+    Clock, ClusterName, EngineName, Error, GroupId, Identity, LogTime, NodeId, Payload, PayloadError,
+    PayloadSchema, SnapshotStorage, StateMachine, Time, Timing,
 };
 use replica::{NodeConfig, RUNTIME_GONE, SharedOrigin, Status};
 use tokio::sync::mpsc::UnboundedSender;
@@ -19,7 +21,7 @@ use crate::handle::shared_status::SharedStatus;
 use crate::pool::Pool;
 
 /// The request channel, the budget, the status and the constant properties of a node.
-pub(crate) struct NodeShared<S: StateMachine> {
+pub(crate) struct NodeShared {
     pub(crate) cluster: ClusterName,
     pub(crate) origin: SharedOrigin,
     pub(crate) node: NodeId,
@@ -27,8 +29,8 @@ pub(crate) struct NodeShared<S: StateMachine> {
     pub(crate) engine: EngineName,
     /// The snapshot storage. The reference is weak, so that a handle does not keep the storage open after the node has stopped.
     pub(crate) snapshots: Weak<dyn SnapshotStorage>,
-    requests: UnboundedSender<Request<S>>,
-    budget: Arc<Budget<Request<S>>>,
+    requests: UnboundedSender<Request>,
+    budget: Arc<Budget<Request>>,
     pub(crate) request_bytes_max: usize,
     pub(crate) command_bytes_max: usize,
     pub(crate) batch_bytes_max: usize,
@@ -38,6 +40,7 @@ pub(crate) struct NodeShared<S: StateMachine> {
     clock: Arc<dyn Clock>,
     /// The threads for queries on a view of the state.
     pub(crate) pool: Arc<Pool>,
+    pub(crate) service: ServiceType,
     pub(crate) database_error: Option<LastError>,
 }
 
@@ -46,29 +49,54 @@ pub(crate) struct Resources {
     pub(crate) snapshots: Weak<dyn SnapshotStorage>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) pool: Arc<Pool>,
+    pub(crate) service: ServiceType,
     pub(crate) database_error: Option<LastError>,
 }
 
+/// What a node knows about the type of its state machine.
+#[derive(Clone, Copy)]
+pub(crate) struct ServiceType {
+    pub(crate) name: &'static str,
+    pub(crate) machine_type: TypeId,
+    pub(crate) command_type: TypeId,
+    /// Computes the schema of the commands, which is slow.
+    pub(crate) command_schema: fn() -> PayloadSchema,
+    /// Decodes a command, and returns the state machine version that it needs.
+    pub(crate) version_needed: fn(Bytes) -> Result<u32, PayloadError>,
+}
+
+impl ServiceType {
+    pub(crate) fn of<S: StateMachine>() -> Self {
+        Self {
+            name: type_name::<S>(),
+            machine_type: TypeId::of::<S>(),
+            command_type: TypeId::of::<S::Command>(),
+            command_schema: S::Command::form,
+            version_needed: |command| Ok(S::version_needed(&S::Command::decode(command)?)),
+        }
+    }
+}
+
 /// The sending end of a node's request channel, with the budget that limits it.
-pub(crate) struct RequestSender<S: StateMachine> {
-    pub(crate) requests: UnboundedSender<Request<S>>,
-    pub(crate) budget: Arc<Budget<Request<S>>>,
+pub(crate) struct RequestSender {
+    pub(crate) requests: UnboundedSender<Request>,
+    pub(crate) budget: Arc<Budget<Request>>,
 }
 
 /// Bytes of the budget that each request takes in addition to its payload.
 const REQUEST_OVERHEAD_BYTES: usize = 128;
 
-impl<S: StateMachine> NodeShared<S> {
+impl NodeShared {
     pub(crate) fn new(
         identity: &Identity,
         group: GroupId,
         origin: SharedOrigin,
-        sender: RequestSender<S>,
+        sender: RequestSender,
         status: SharedStatus,
         config: &NodeConfig,
         resources: Resources,
     ) -> Self {
-        let Resources { snapshots, clock, pool, database_error } = resources;
+        let Resources { snapshots, clock, pool, service, database_error } = resources;
         Self {
             cluster: identity.cluster.clone(),
             origin,
@@ -86,6 +114,7 @@ impl<S: StateMachine> NodeShared<S> {
             request_timeout: config.request_deadline,
             clock,
             pool,
+            service,
             database_error,
         }
     }
@@ -130,7 +159,7 @@ impl<S: StateMachine> NodeShared<S> {
     }
 
     /// Sends a request that takes `bytes` of the budget. Fails with [`Error::Busy`] if capacity is lacking or another request waits.
-    pub(crate) fn try_submit(&self, bytes: usize, request: Request<S>) -> Result<(), Error> {
+    pub(crate) fn try_submit(&self, bytes: usize, request: Request) -> Result<(), Error> {
         if self.budget.try_take(bytes) {
             self.send(request).inspect_err(|_| self.budget.release(bytes))
         } else if self.requests.is_closed() {
@@ -144,8 +173,8 @@ impl<S: StateMachine> NodeShared<S> {
     pub(crate) fn submit_or_wait(
         &self,
         bytes: usize,
-        request: Request<S>,
-    ) -> Result<Option<WaitToken<Request<S>>>, Error> {
+        request: Request,
+    ) -> Result<Option<WaitToken<Request>>, Error> {
         if self.budget.try_take(bytes) {
             self.send(request).inspect_err(|_| self.budget.release(bytes))?;
             return Ok(None);
@@ -154,12 +183,12 @@ impl<S: StateMachine> NodeShared<S> {
     }
 
     /// Sends a request that takes no budget.
-    pub(crate) fn send(&self, request: Request<S>) -> Result<(), Error> {
+    pub(crate) fn send(&self, request: Request) -> Result<(), Error> {
         self.requests.send(request).map_err(|_| self.stopped())
     }
 
     /// Sends a request that takes no budget, and waits for its response.
-    pub(crate) async fn call<A>(&self, request: fn(oneshot::Sender<A>) -> Request<S>) -> Result<A, Error> {
+    pub(crate) async fn call<A>(&self, request: fn(oneshot::Sender<A>) -> Request) -> Result<A, Error> {
         let (sender, receiver) = oneshot::channel();
         self.send(request(sender))?;
         match receiver.await {

@@ -1,10 +1,12 @@
 //! [`ProposalTicket`] and [`ReadTicket`]: the response channel and the budget permit of a pending request.
+//!
+//! The tickets do not name the state machine's types, so that the driver is compiled once.
 
-use std::fmt;
+use std::any::Any;
 use std::sync::{Arc, Mutex};
 
-use consensus_api::{Error, Index, StateMachine, Time};
-use replica::{Applier, Reply, SessionAnswer, caught};
+use consensus_api::{Error, Index, Time};
+use replica::{AnyApplier, AnyReply, AnyResponse, Reply, SessionAnswer, caught};
 use tokio::sync::oneshot;
 
 use crate::handle::permit::Permit;
@@ -17,24 +19,20 @@ const KEEP_PANICKED: &str = "the caller's `keep` function panicked";
 pub(crate) type WriteResult<A> = Result<(Index, A), Error>;
 
 /// The response channel of one or more commands, and the permit that they hold until their entry is applied.
-#[derive(Debug)]
-pub(crate) struct ProposalTicket<A> {
-    pub(crate) waiter: Waiter<A>,
+pub(crate) struct ProposalTicket {
+    pub(crate) waiter: Waiter,
     pub(crate) permit: Permit,
     pub(crate) deadline: Time,
 }
 
 /// The response channel of a proposal.
-#[derive(Debug)]
-pub(crate) enum Waiter<A> {
-    /// Receives the state machine's response to a single command.
-    Command(oneshot::Sender<WriteResult<A>>),
-    /// Receives the responses to an atomic batch, all at once.
-    Batch(Box<BatchResponses<A>>),
+pub(crate) enum Waiter {
+    /// Receives the state machine's responses to a single command or to an atomic batch.
+    Commands(Box<dyn ResponseSender>),
     /// Receives the response to a session request.
     Session(SessionWaiter),
     /// Forwards all responses of an entry to tickets that the driver may fail meanwhile.
-    Shared(Arc<Mutex<Responder<A>>>),
+    Shared(Arc<Mutex<Responder>>),
 }
 
 /// Passes a session response through the client's `keep` function, and sends the result.
@@ -60,28 +58,16 @@ impl SessionWaiter {
     }
 }
 
-impl fmt::Debug for SessionWaiter {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("SessionWaiter")
-    }
-}
-
-impl<A> ProposalTicket<A> {
+impl ProposalTicket {
     /// Delivers a response. The write has taken effect even if the client has stopped waiting. Returns the ticket if it expects more
     /// responses.
-    pub(crate) fn respond(self, index: Index, reply: Reply<A>) -> Option<Self> {
+    pub(crate) fn respond(self, index: Index, reply: AnyReply<'_>) -> Option<Self> {
         let Self { waiter, permit, deadline } = self;
         // The waiter and the entry kind are chosen together, so the reply always has the matching kind.
         match (waiter, reply) {
-            (Waiter::Command(waiter), Reply::Answer(response)) => {
-                drop(waiter.send(Ok((index, response))));
-            }
-            (Waiter::Batch(mut batch), Reply::Answer(response)) => {
-                batch.responses.push(response);
-                if batch.responses.len() < batch.count {
-                    return Some(Self { waiter: Waiter::Batch(batch), permit, deadline });
-                }
-                drop(batch.waiter.send(Ok((index, batch.responses))));
+            (Waiter::Commands(sender), Reply::Answer(response)) => {
+                let sender = sender.respond(index, response)?;
+                return Some(Self { waiter: Waiter::Commands(sender), permit, deadline });
             }
             (Waiter::Session(waiter), Reply::Session(response)) => {
                 waiter.send(response.map(|response| (index, response)));
@@ -90,14 +76,17 @@ impl<A> ProposalTicket<A> {
                 lock(&responder).respond(reply);
                 return Some(Self { waiter: Waiter::Shared(responder), permit, deadline });
             }
-            (waiter, _) => debug_assert!(false, "{} got a reply of another kind", waiter.kind()),
+            _ => debug_assert!(false, "a proposal got a reply of another kind"),
         }
         None
     }
 
     /// Returns the number of responses that this ticket still expects.
     pub(crate) fn responses_left(&self) -> u32 {
-        if let Waiter::Batch(batch) = &self.waiter { (batch.count - batch.responses.len()) as u32 } else { 1 }
+        match &self.waiter {
+            Waiter::Commands(sender) => sender.responses_left(),
+            Waiter::Session(_) | Waiter::Shared(_) => 1,
+        }
     }
 
     /// Fails the proposal with `error`.
@@ -108,57 +97,106 @@ impl<A> ProposalTicket<A> {
     }
 }
 
-/// Collects the responses of an atomic batch.
-#[derive(Debug)]
-pub(crate) struct BatchResponses<A> {
-    waiter: oneshot::Sender<WriteResult<Vec<A>>>,
+/// The response channel of one or more commands of any state machine.
+pub(crate) trait ResponseSender: Send {
+    /// Delivers the next response. Returns the sender if it expects more responses.
+    fn respond(
+        self: Box<Self>,
+        index: Index,
+        response: &mut dyn AnyResponse,
+    ) -> Option<Box<dyn ResponseSender>>;
+
+    /// Returns the number of responses that the sender still expects.
+    fn responses_left(&self) -> u32;
+
+    fn fail(self: Box<Self>, error: Error);
+}
+
+impl<A: Send + 'static> ResponseSender for oneshot::Sender<WriteResult<A>> {
+    fn respond(
+        self: Box<Self>,
+        index: Index,
+        response: &mut dyn AnyResponse,
+    ) -> Option<Box<dyn ResponseSender>> {
+        drop(self.send(Ok((index, response.take()))));
+        None
+    }
+
+    fn responses_left(&self) -> u32 {
+        1
+    }
+
+    fn fail(self: Box<Self>, error: Error) {
+        drop(self.send(Err(error)));
+    }
+}
+
+/// Collects the responses of an atomic batch, and sends them all at once.
+struct BatchResponses<A> {
+    sender: oneshot::Sender<WriteResult<Vec<A>>>,
     responses: Vec<A>,
     count: usize,
 }
 
-impl<A> Waiter<A> {
-    pub(crate) fn of_batch(waiter: oneshot::Sender<WriteResult<Vec<A>>>, count: usize) -> Self {
-        Self::Batch(Box::new(BatchResponses { waiter, responses: Vec::with_capacity(count), count }))
+impl<A: Send + 'static> ResponseSender for BatchResponses<A> {
+    fn respond(
+        mut self: Box<Self>,
+        index: Index,
+        response: &mut dyn AnyResponse,
+    ) -> Option<Box<dyn ResponseSender>> {
+        self.responses.push(response.take());
+        if self.responses.len() < self.count {
+            return Some(self);
+        }
+        drop(self.sender.send(Ok((index, self.responses))));
+        None
+    }
+
+    fn responses_left(&self) -> u32 {
+        (self.count - self.responses.len()) as u32
+    }
+
+    fn fail(self: Box<Self>, error: Error) {
+        drop(self.sender.send(Err(error)));
+    }
+}
+
+impl Waiter {
+    pub(crate) fn of_batch<A: Send + 'static>(
+        sender: oneshot::Sender<WriteResult<Vec<A>>>,
+        count: usize,
+    ) -> Self {
+        Self::Commands(Box::new(BatchResponses { sender, responses: Vec::with_capacity(count), count }))
     }
 
     /// Sends `error` to the client.
     pub(crate) fn fail(self, error: Error) {
         match self {
-            Self::Command(waiter) => drop(waiter.send(Err(error))),
-            Self::Batch(batch) => drop(batch.waiter.send(Err(error))),
+            Self::Commands(sender) => sender.fail(error),
             Self::Session(waiter) => waiter.send(Err(error)),
             // The clients see that their channels are closed.
             Self::Shared(_) => {}
         }
     }
-
-    const fn kind(&self) -> &'static str {
-        match self {
-            Self::Command(_) => "a command",
-            Self::Batch(_) => "a batch",
-            Self::Session(_) => "a session",
-            Self::Shared(_) => "an entry",
-        }
-    }
 }
 
 /// The work of a read. Each variant also receives the error that prevents the read.
-pub(crate) enum ReadFn<S> {
+pub(crate) enum ReadFn {
     /// Reads the state machine.
-    State(Box<ReadState<S>>),
+    State(Box<ReadState>),
     /// Reads or updates the applier.
-    Applier(Box<ReadApplier<S>>),
+    Applier(Box<ReadApplier>),
     /// Receives the applied index.
     Barrier(oneshot::Sender<Result<Index, Error>>),
 }
 
-type ReadState<S> = dyn FnOnce(Result<&S, Error>) + Send;
-type ReadApplier<S> = dyn FnOnce(Result<&mut Applier<S>, Error>) + Send;
+type ReadState = dyn FnOnce(Result<&dyn Any, Error>) + Send;
+type ReadApplier = dyn FnOnce(Result<&mut AnyApplier, Error>) + Send;
 
-impl<S> ReadFn<S> {
+impl ReadFn {
     /// Returns a read that runs `read` on the applier, and the receiver of its result.
     pub(crate) fn on_applier<A: Send + 'static>(
-        read: impl FnOnce(&mut Applier<S>) -> A + Send + 'static,
+        read: impl FnOnce(&mut AnyApplier) -> A + Send + 'static,
     ) -> (Self, oneshot::Receiver<Result<A, Error>>) {
         let (sender, receiver) = oneshot::channel();
         (Self::Applier(Box::new(move |applier| drop(sender.send(applier.map(read))))), receiver)
@@ -174,18 +212,15 @@ impl<S> ReadFn<S> {
 }
 
 /// A pending read, with its budget permit and its deadline.
-pub(crate) struct ReadTicket<S> {
-    pub(crate) read: ReadFn<S>,
+pub(crate) struct ReadTicket {
+    pub(crate) read: ReadFn,
     pub(crate) permit: Permit,
     pub(crate) deadline: Time,
 }
 
-impl<S> ReadTicket<S> {
+impl ReadTicket {
     /// Runs the read on the thread of the state machine.
-    pub(crate) fn run(self, applier: &mut Applier<S>)
-    where
-        S: StateMachine,
-    {
+    pub(crate) fn run(self, applier: &mut AnyApplier) {
         drop(self.permit);
         match self.read {
             ReadFn::State(read) => read(Ok(applier.machine())),
@@ -195,7 +230,7 @@ impl<S> ReadTicket<S> {
     }
 
     /// Runs a [`ReadFn::State`] on `state`.
-    pub(crate) fn run_on(self, state: &S) {
+    pub(crate) fn run_on(self, state: &dyn Any) {
         drop(self.permit);
         if let ReadFn::State(read) = self.read {
             read(Ok(state));

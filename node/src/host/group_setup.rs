@@ -3,7 +3,7 @@
 use std::any::TypeId;
 use std::sync::{Arc, Mutex};
 
-use consensus_api::{ClusterName, Membership, Payload, PayloadSchema};
+use consensus_api::{ClusterName, Membership, PayloadSchema};
 use replica::NodeConfig;
 
 use crate::host::group_transport::GroupRegistration;
@@ -48,12 +48,12 @@ impl Interned {
         intern(&self.clusters, cluster)
     }
 
-    /// Returns the shared schema of the command type `C`.
-    pub(crate) fn schema<C: Payload + 'static>(&self) -> Arc<PayloadSchema> {
-        let (mut known, id) = (lock(&self.schemas), TypeId::of::<C>());
+    /// Returns the shared schema of the command type `id`. `compute` runs once for each type.
+    pub(crate) fn schema(&self, id: TypeId, compute: fn() -> PayloadSchema) -> Arc<PayloadSchema> {
+        let mut known = lock(&self.schemas);
         let found = known.iter().find(|(known, _)| *known == id).map(|(_, schema)| schema.clone());
         found.unwrap_or_else(|| {
-            let new = Arc::new(C::form());
+            let new = Arc::new(compute());
             known.push((id, new.clone()));
             new
         })

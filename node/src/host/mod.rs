@@ -88,6 +88,13 @@ pub struct HostStatus {
 }
 
 impl<D, E> Host<D, E> {
+    /// Returns a handle to the same host without the types of its engines. It cannot start groups.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn erased(&self) -> Host<(), ()> {
+        Host { inner: self.inner.clone(), engines: PhantomData }
+    }
+
     fn shared(&self) -> &Arc<HostShared> {
         &self.inner.state.shared
     }

@@ -2,21 +2,19 @@
 
 use std::sync::Arc;
 
-use consensus_api::{
-    Clock, Engine, GroupId, LogStorage, Payload, SnapshotStorage, StartError, StateMachine, Transport,
-};
-use replica::{Applier, NodeConfig, Replica};
+use consensus_api::{Clock, Engine, GroupId, LogStorage, SnapshotStorage, StartError, Transport};
+use replica::{AnyApplier, NodeConfig, Replica};
 use tokio::runtime::Handle;
 use tracing::Instrument;
 
+use crate::any_log::AnyLog;
 use crate::disk::snapshots::CopyPools;
 use crate::driver::inputs::RequestReceiver;
 use crate::driver::reads::DiskReads;
 use crate::driver::status_publisher::{StatusPublisher, status_of};
 use crate::driver::{Driver, DriverParts};
-use crate::handle::Node;
 use crate::handle::budget::Budget;
-use crate::handle::shared::{NodeShared, RequestSender, Resources};
+use crate::handle::shared::{NodeShared, RequestSender, Resources, ServiceType};
 use crate::handle::ticket::{ProposalTicket, ReadTicket};
 use crate::host::group_setup::GroupSetup;
 use crate::host::hosted_group::HostedGroup;
@@ -28,12 +26,12 @@ use crate::worker::placement::Placement;
 use crate::worker::port::{Threads, WorkerPort};
 
 /// The parts of a node after the log and the snapshot are recovered, and the transport is attached.
-pub(crate) struct Parts<S: StateMachine, E: Engine, L, T> {
-    pub(crate) replica: Replica<E, ProposalTicket<S::Response>, ReadTicket<S>>,
-    pub(crate) applier: Applier<S>,
+pub(crate) struct Parts<E: Engine> {
+    pub(crate) replica: Replica<E, ProposalTicket, ReadTicket>,
+    pub(crate) applier: Box<AnyApplier>,
     pub(crate) snapshots: Arc<dyn SnapshotStorage>,
-    pub(crate) storage: L,
-    pub(crate) transport: T,
+    pub(crate) storage: AnyLog,
+    pub(crate) transport: Box<dyn Transport>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) config: NodeConfig,
     pub(crate) placement: Placement,
@@ -41,21 +39,17 @@ pub(crate) struct Parts<S: StateMachine, E: Engine, L, T> {
     pub(crate) verifies_snapshots: bool,
 }
 
-impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> {
-    /// Spawns the node's driver in the current tracing span, and returns its handle.
-    pub(crate) fn start<D>(
+impl<E: Engine> Parts<E> {
+    /// Spawns the node's driver in the current tracing span, and returns the state of its handles.
+    pub(crate) fn start(
         self,
+        service: ServiceType,
         group_setup: Option<GroupSetup>,
         runtime: &Handle,
-    ) -> Result<Node<S, D>, StartError> {
+    ) -> Result<NodeShared, StartError> {
         let Self { mut replica, applier, snapshots, storage, transport, clock, config, .. } = self;
         let Self { placement, verifies_snapshots, .. } = self;
-        match &group_setup {
-            Some(GroupSetup { interned, .. }) => {
-                replica.share_config(interned.config(&config), interned.schema::<S::Command>());
-            }
-            None => replica.set_command_form(S::Command::form()),
-        }
+        set_command_schema(&mut replica, service, group_setup.as_ref(), &config);
         let (identity, origin) = (replica.identity().clone(), replica.shared_origin());
         let group_transport = group_setup.as_ref().map(|group_setup| &group_setup.registration.transport);
         let group = group_transport.map(|group_transport| group_transport.group);
@@ -83,6 +77,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
             snapshots: Arc::downgrade(&transfer_storage),
             clock: clock.clone(),
             pool,
+            service,
             database_error: database.map(|database| database.last_error()),
         };
         replica.log_time_passes(clock.now(), applier.log_time());
@@ -117,7 +112,23 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
             Some(scheduler) => scheduler.spawn(group, Box::pin(driver), state),
             None => drop(runtime.spawn(driver)),
         }
-        Ok(Node::new(NodeShared::new(&identity, group, origin, sender, status, &config, resources)))
+        Ok(NodeShared::new(&identity, group, origin, sender, status, &config, resources))
+    }
+}
+
+/// Gives the replica the schema of its commands. The groups of a host share it, and their options.
+fn set_command_schema<E: Engine, P, R>(
+    replica: &mut Replica<E, P, R>,
+    service: ServiceType,
+    group_setup: Option<&GroupSetup>,
+    config: &NodeConfig,
+) {
+    match group_setup {
+        Some(GroupSetup { interned, .. }) => {
+            let schema = interned.schema(service.command_type, service.command_schema);
+            replica.share_config(interned.config(config), schema);
+        }
+        None => replica.set_command_form((service.command_schema)()),
     }
 }
 

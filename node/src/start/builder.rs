@@ -6,21 +6,17 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use consensus_api::{
-    Clock, ClusterName, Engine, Identity, Incarnation, Index, LogStorage, LogSummary, Membership, NodeId,
-    Recovered, SnapshotStorage, StartError, StateMachine, StoreId, Transport,
+    Clock, Engine, Index, LogStorage, Membership, NodeId, StartError, StateMachine, Transport,
 };
-use replica::{ApplyOn, NodeConfig, Replica, ReplicaSetup};
-use tokio::runtime::Handle;
+use replica::{ApplyOn, NodeConfig};
 
+use crate::any_log::AnyLog;
 use crate::handle::Node;
+use crate::handle::shared::ServiceType;
 use crate::host::group_setup::GroupSetup;
-use crate::start::assembly::Parts;
 use crate::start::choice::Choice;
-use crate::start::damaged_snapshot::DamagedSnapshot;
-use crate::start::initial_state::{recover_applier, save_initial_state};
-use crate::system_clock::SystemClock;
+use crate::start::launch::{ErasedParts, Settings, launch};
 use crate::worker::block_on::run_on_thread;
-use crate::worker::fallback_runtime::FallbackRuntime;
 use crate::worker::placement::Placement;
 
 impl<S: StateMachine, D> Node<S, D> {
@@ -50,47 +46,18 @@ pub struct NoStorage;
 pub struct NoTransport;
 
 /// Configures and starts a node. See [`Node::builder`].
-#[allow(clippy::struct_excessive_bools, reason = "independent settings")]
 pub struct Builder<S, D, E, L, T> {
-    cluster: String,
-    node: NodeId,
-    members: Vec<NodeId>,
+    settings: Settings,
     machine: S,
     storage: L,
     transport: T,
-    clock: Option<Arc<dyn Clock>>,
-    config: NodeConfig,
-    /// The options of the engine that was selected when they were set.
-    engine_options: Option<Box<dyn Any + Send>>,
-    /// Whether the node waits to be added instead of bootstrapping a cluster.
-    joins: bool,
-    /// Whether snapshots of any size are verified.
-    verifies_snapshots: bool,
-    /// Whether the engine was selected by default, and not by the program.
-    by_default: bool,
-    /// Set for a group of a host.
-    group_setup: Option<GroupSetup>,
     engines: PhantomData<fn() -> (D, E)>,
 }
 
 impl<S, D> Builder<S, D, D, NoStorage, NoTransport> {
     pub(crate) fn new(cluster: String, node: NodeId, members: Vec<NodeId>, machine: S) -> Self {
-        Self {
-            cluster,
-            node,
-            members,
-            machine,
-            storage: NoStorage,
-            transport: NoTransport,
-            clock: None,
-            config: NodeConfig::default(),
-            engine_options: None,
-            joins: false,
-            verifies_snapshots: cfg!(debug_assertions),
-            by_default: false,
-            group_setup: None,
-            engines: PhantomData,
-        }
+        let settings = Settings::new(cluster, node, members);
+        Self { settings, machine, storage: NoStorage, transport: NoTransport, engines: PhantomData }
     }
 }
 
@@ -111,8 +78,8 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
     #[must_use]
     pub fn engine<E2>(self) -> Builder<S, D, E2, L, T> {
         let mut builder = self.map_parts(|storage, transport| (storage, transport));
-        builder.engine_options = None;
-        builder.by_default = false;
+        builder.settings.engine_options = None;
+        builder.settings.by_default = false;
         builder
     }
 
@@ -121,32 +88,14 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
     #[must_use]
     pub fn engine_by_default<E2>(self) -> Builder<S, D, E2, L, T> {
         let mut builder = self.engine();
-        builder.by_default = true;
+        builder.settings.by_default = true;
         builder
     }
 
     /// Rebuilds the builder with another engine type, and with the storage and the transport that `parts` returns.
     fn map_parts<E2, L2, T2>(self, parts: impl FnOnce(L, T) -> (L2, T2)) -> Builder<S, D, E2, L2, T2> {
-        let Self { cluster, node, members, machine, storage, transport, group_setup, .. } = self;
-        let Self { clock, config, engine_options, joins, verifies_snapshots, by_default, .. } = self;
-        let (storage, transport) = parts(storage, transport);
-        let engines = PhantomData;
-        Builder {
-            cluster,
-            node,
-            members,
-            machine,
-            storage,
-            transport,
-            clock,
-            config,
-            engine_options,
-            joins,
-            verifies_snapshots,
-            by_default,
-            group_setup,
-            engines,
-        }
+        let (storage, transport) = parts(self.storage, self.transport);
+        Builder { settings: self.settings, machine: self.machine, storage, transport, engines: PhantomData }
     }
 
     /// Makes the node a group of a host, with the host's clock.
@@ -155,14 +104,19 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         group_setup: GroupSetup,
         engine_options: Option<Box<dyn Any + Send>>,
     ) -> Self {
-        self.clock = Some(group_setup.registration.transport.shared.clock.clone());
+        self.settings.clock = Some(group_setup.registration.transport.shared.clock.clone());
         if let Some(seed) = group_setup.simulation_seed {
             // Timing-based placement and threads would make a simulation nondeterministic.
-            (self.config.seed, self.verifies_snapshots) = (Some(seed), false);
-            self.config.apply_on =
-                self.config.apply_on.or(Some(if seed % 2 == 0 { ApplyOn::Inline } else { ApplyOn::Thread }));
+            (self.settings.config.seed, self.settings.verifies_snapshots) = (Some(seed), false);
+            self.settings.config.apply_on = self.settings.config.apply_on.or(Some(if seed % 2 == 0 {
+                ApplyOn::Inline
+            } else {
+                ApplyOn::Thread
+            }));
         }
-        Self { group_setup: Some(group_setup), engine_options, ..self }
+        self.settings.group_setup = Some(group_setup);
+        self.settings.engine_options = engine_options;
+        self
     }
 
     /// Sets the options of the currently selected engine.
@@ -171,7 +125,7 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
     where
         E: Engine,
     {
-        self.engine_options = Some(Box::new(options));
+        self.settings.engine_options = Some(Box::new(options));
         self
     }
 
@@ -184,14 +138,14 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
     #[must_use]
     #[doc(alias = "learner")]
     pub fn join(mut self) -> Self {
-        self.joins = true;
+        self.settings.joins = true;
         self
     }
 
-    /// Sets the clock. The default is [`SystemClock`].
+    /// Sets the clock. The default is [`SystemClock`](crate::SystemClock).
     #[must_use]
     pub fn clock(mut self, clock: impl Clock) -> Self {
-        self.clock = Some(Arc::new(clock));
+        self.settings.clock = Some(Arc::new(clock));
         self
     }
 
@@ -199,14 +153,14 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
     /// background, and takes as much time and memory as a restore.
     #[must_use]
     pub fn verify_snapshots(mut self) -> Self {
-        self.verifies_snapshots = true;
+        self.settings.verifies_snapshots = true;
         self
     }
 
     /// Sets the options of the node. [`NodeConfig`] lists their defaults and ranges.
     #[must_use]
     pub fn config(mut self, config: NodeConfig) -> Self {
-        self.config = config;
+        self.settings.config = config;
         self
     }
 
@@ -240,7 +194,7 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         L: LogStorage,
         T: Transport,
     {
-        let node = self.node;
+        let node = self.settings.node;
         run_on_thread(|| self.start())
             .await
             .map_err(|failure| StartError::Log { node, problem: failure.0 })?
@@ -257,7 +211,7 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         Ok(self.storage.engine()?)
     }
 
-    /// Recovers the log and the snapshot, and starts the node on the engine `E`.
+    /// Erases the types of the parts, and starts the node on the engine `E`.
     pub(crate) fn start_engine(self) -> Result<Node<S, D>, StartError>
     where
         S: StateMachine,
@@ -265,108 +219,17 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         L: LogStorage,
         T: Transport,
     {
-        let Self { cluster, node, members, machine, mut storage, mut transport, group_setup, .. } = self;
-        let Self { clock, mut config, engine_options, joins, verifies_snapshots, by_default, .. } = self;
-        let engine = engine_options.and_then(|options| options.downcast::<E::Options>().ok());
-        let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
-        config.check_with_transport(transport.frame_bytes_max())?;
-        let initial_members = if joins { Membership::default() } else { check_members(node, &members)? };
-        let cluster = ClusterName::new(&cluster).ok_or(StartError::ClusterName { name: cluster })?;
-        let (cluster, initial_members) = group_setup
-            .iter()
-            .fold((cluster, initial_members), |cluster, setup| setup.interned.cluster(cluster));
-        let simulated = group_setup.as_ref().and_then(|group_setup| group_setup.simulation_seed);
-        let (incarnation, seed) =
-            (Incarnation(simulated.map_or_else(random_u64, Ok)?), config.seed.map_or_else(random_u64, Ok)?);
-        let clock: Arc<dyn Clock> = clock.unwrap_or_else(|| Arc::new(SystemClock::new()));
-        let mut identity =
-            Identity { cluster, node, engine: E::NAME, store: StoreId::default(), incarnation };
-        // All further log lines name the node, including those of the threads and tasks that start in this span.
-        let group = group_setup.as_ref().map(|group_setup| group_setup.registration.transport.group.0);
-        let span = tracing::info_span!(parent: None, "node", id = node.0, cluster = %identity.cluster, group);
-        let _guard = span.entered();
-        let recovered =
-            attach_log(&mut storage, &identity, &initial_members, group_setup.as_ref(), by_default)?;
-        identity.store = recovered.store;
-
-        let snapshots: Arc<dyn SnapshotStorage> = storage.snapshots().into();
-        if !snapshots.is_available() {
-            config.snapshot_every_bytes = 0;
-        }
-        let placement = Placement::of(&machine, config.apply_on, config.heartbeat);
-        let first_members =
-            recovered.outline.snapshot.as_ref().map_or(&initial_members, |mark| &mark.membership);
-        let fallback = FallbackRuntime::at_start(&runtime);
-        let damaged = DamagedSnapshot::find(&storage, &*snapshots, &recovered, node, &fallback)?;
-        let (applier, snapshot, snapshot_bytes) = match &damaged {
-            Some(damaged) => damaged.open_applier(machine, first_members)?,
-            None => recover_applier(machine, first_members, &*snapshots, node, &fallback)?,
+        let config = &self.settings.config;
+        let parts = ErasedParts {
+            placement: Placement::of(&self.machine, config.apply_on, config.heartbeat),
+            machine: Box::new(self.machine),
+            service: ServiceType::of::<S>(),
+            storage: AnyLog::new(self.storage),
+            transport: Box::new(self.transport),
         };
-        let mut applier = applier.comparing_every(config.compare_every_entries);
-        if applier.persisted_index().is_some() {
-            config.apply_ahead_bytes_max = 0;
-        }
-        let start = ReplicaSetup {
-            identity: identity.clone(),
-            initial_members,
-            snapshot,
-            now: clock.now(),
-            seed,
-            config: config.clone(),
-            is_hosted: group.is_some_and(|group| group != 0),
-            engine: engine.map_or_else(E::Options::default, |options| *options),
-        };
-        let mut replica = Replica::<E, _, _>::new(start, recovered)?;
-        check_persisted_index(node, applier.persisted_index(), replica.standing().last)?;
-        damaged.map_or(Ok(()), |damaged| damaged.replace(&mut replica, &applier))?;
-        replica.set_snapshot_bytes(snapshot_bytes);
-        replica.attach(&mut applier, snapshots.is_available())?;
-        save_initial_state(&mut replica, &mut applier, &*snapshots, &fallback)?;
-        transport.attach(&identity)?;
-        replica.advertise(transport.advertised_address());
-        // A host may have connected before this replica starts, and sends it no event for those connections.
-        replica.connections_changed(clock.now(), &transport.peers());
-        let parts = Parts {
-            replica,
-            applier,
-            snapshots,
-            storage,
-            transport,
-            clock,
-            config,
-            placement,
-            verifies_snapshots,
-        };
-        parts.start(group_setup, &runtime)
+        launch::<E>(self.settings, parts).map(Node::new)
     }
 }
-
-/// Recovers or creates the log. `by_default` says that the program named no engine.
-fn attach_log(
-    storage: &mut impl LogStorage,
-    identity: &Identity,
-    initial_members: &Membership,
-    group_setup: Option<&GroupSetup>,
-    by_default: bool,
-) -> Result<Recovered, StartError> {
-    let mut recovered = storage.attach(identity)?;
-    let is_only_member = initial_members.voters().len() == 1;
-    recovered.is_substitute |= is_only_member && group_setup.is_some_and(GroupSetup::is_substitute);
-    if group_setup.is_some_and(|setup| setup.registration.transport.is_detached) {
-        // An engine limits the watermark to the entries before the first gap.
-        recovered.outline.watermark = recovered.outline.last();
-    }
-    if by_default && recovered.outline == LogSummary::default() {
-        tracing::info!(
-            "no engine was named, so this new log is one of {}: {NAME_AN_ENGINE}",
-            identity.engine
-        );
-    }
-    Ok(recovered)
-}
-
-const NAME_AN_ENGINE: &str = "which engine that is depends on the features that the program and all its dependencies enable; select the \
-                        engine explicitly, the same on all members";
 
 /// Fails if a state machine that persists its own state is ahead of the log.
 pub(crate) fn check_persisted_index(
@@ -409,8 +272,8 @@ pub(crate) fn random_u64() -> Result<u64, StartError> {
 impl<S, D, E, L, T> fmt::Debug for Builder<S, D, E, L, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Builder")
-            .field("cluster", &self.cluster)
-            .field("node", &self.node)
+            .field("cluster", &self.settings.cluster)
+            .field("node", &self.settings.node)
             .finish_non_exhaustive()
     }
 }

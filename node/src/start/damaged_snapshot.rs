@@ -5,10 +5,11 @@
 
 use consensus_api::{
     Engine, Failure, Index, LogStorage, Membership, NodeId, Recovered, SNAPSHOT_CHUNK_BYTES_MAX,
-    SnapshotMark, SnapshotStorage, StartError, StateMachine, StorageError,
+    SnapshotMark, SnapshotStorage, StartError, StorageError,
 };
-use replica::{Applier, Replica};
+use replica::{AnyApplier, Replica};
 
+use crate::start::machine::StartingMachine;
 use crate::worker::fallback_runtime::FallbackRuntime;
 
 /// The damage of a starting node's snapshot.
@@ -51,13 +52,13 @@ impl DamagedSnapshot {
     }
 
     /// Returns an applier that has restored no snapshot, the mark to create the replica with, and the snapshot size 0.
-    pub(super) fn open_applier<S: StateMachine>(
+    pub(super) fn open_applier(
         &self,
-        machine: S,
+        machine: Box<dyn StartingMachine>,
         members: &Membership,
-    ) -> Result<(Applier<S>, Option<SnapshotMark>, u64), StartError> {
+    ) -> Result<(Box<AnyApplier>, Option<SnapshotMark>, u64), StartError> {
         let unusable = |Failure(problem)| StartError::Log { node: self.node, problem };
-        let applier = Applier::open(machine, members.clone()).map_err(unusable)?;
+        let applier = machine.open(members.clone()).map_err(unusable)?.into_applier();
         applier.check_database(self.covered()).map_err(unusable)?;
         Ok((applier, self.logged.clone(), 0))
     }
@@ -68,10 +69,10 @@ impl DamagedSnapshot {
     }
 
     /// Makes `replica` get the state from a peer, unless a database has that state. Fails if no peer can have it.
-    pub(super) fn replace<S: StateMachine, E: Engine, P, R>(
+    pub(super) fn replace<E: Engine, P, R>(
         self,
         replica: &mut Replica<E, P, R>,
-        applier: &Applier<S>,
+        applier: &AnyApplier,
     ) -> Result<(), StartError> {
         let (node, cause) = (self.node, &self.cause);
         let refuse = |reason: &str| {

@@ -10,12 +10,13 @@ use std::thread;
 use bytes::{Buf, BufMut, Bytes};
 use consensus_api::{
     Entry, Failure, Generation, Index, LogSummary, Membership, NodeId, SnapshotMark, SnapshotReader,
-    SnapshotStorage, StartError, StateMachine, record,
+    SnapshotStorage, StartError, record,
 };
 use replica::StoredOrigin;
 use tokio::runtime::Handle;
 
 use crate::start::change_engine::refuse;
+use crate::start::machine::StartingMachine;
 use crate::start::replay::Replay;
 use crate::worker::block_on::ReadSnapshot;
 use crate::worker::fallback_runtime::FallbackRuntime;
@@ -108,22 +109,20 @@ pub(super) fn is_deferred(snapshot: &dyn SnapshotReader, fallback: &FallbackRunt
 }
 
 /// Replays `deferred`, and replaces it with the snapshot `mark`. Returns `machine` with the survivor's state. Blocks.
-pub(super) fn complete<S: StateMachine>(
-    machine: S,
+pub(super) fn complete(
+    machine: Box<dyn StartingMachine>,
     deferred: Box<dyn SnapshotReader>,
     (snapshots, mark): (&dyn SnapshotStorage, &SnapshotMark),
     node: NodeId,
     fallback: &FallbackRuntime,
-) -> Result<S, StartError> {
+) -> Result<Box<dyn StartingMachine>, StartError> {
     tracing::info!(last = mark.index.0, "completing the recovery: applying the entries of the survivor");
     // A state machine may block in `apply`, which is not allowed on a thread of the runtime.
     let on_thread = || {
         let runtime = Handle::current();
         let work = move || {
             let _guard = runtime.enter();
-            let replay = replay(machine, &*deferred, node)?;
-            drop(deferred);
-            replay.save(snapshots, mark)
+            replay(machine, deferred, (snapshots, mark), node)
         };
         thread::scope(|scope| thread::Builder::new().spawn_scoped(scope, work).map(|work| work.join().ok()))
     };
@@ -142,20 +141,23 @@ pub(super) fn complete<S: StateMachine>(
     Ok(machine)
 }
 
-/// Restores the survivor's snapshot into `machine`, and applies its entries.
-fn replay<S: StateMachine>(
-    machine: S,
-    deferred: &dyn SnapshotReader,
+/// Restores the survivor's snapshot into `machine`, applies its entries, and saves the state as the
+/// snapshot `first`.
+fn replay(
+    machine: Box<dyn StartingMachine>,
+    deferred: Box<dyn SnapshotReader>,
+    (snapshots, first): (&dyn SnapshotStorage, &SnapshotMark),
     node: NodeId,
-) -> Result<Replay<S>, StartError> {
+) -> Result<Box<dyn StartingMachine>, StartError> {
     let unreadable = |error: io::Error| refuse(node, format!("its snapshot: {error}"));
     let fallback = FallbackRuntime::not_needed();
-    let mut from = ReadSnapshot::new(deferred, &fallback);
+    let mut from = ReadSnapshot::new(&*deferred, &fallback);
     let Header { hard_state, membership, snapshot } = Header::read_from(&mut from).map_err(unreadable)?;
     let mut summary = LogSummary::default();
     summary.hard_state = Some(hard_state);
     let origin = StoredOrigin::recover(&mut summary, node)?.shared;
-    let mut replay = Replay::new(machine, node, deferred.mark().index, (&origin, &membership))?;
+    let mut opened = machine.open(membership).map_err(|Failure(problem)| refuse(node, problem))?;
+    let mut replay = Replay::new(opened.applier(), node, deferred.mark().index, &origin)?;
     if let Some((mark, len)) = snapshot {
         let mut snapshot = (&mut from).take(len);
         replay.applier.restore(mark, &mut snapshot).map_err(|Failure(problem)| refuse(node, problem))?;
@@ -172,7 +174,9 @@ fn replay<S: StateMachine>(
             }
         }
     })?;
-    Ok(replay)
+    drop(deferred);
+    replay.save(snapshots, first)?;
+    Ok(opened.close())
 }
 
 #[cfg(test)]

@@ -1,21 +1,20 @@
 //! Restores a starting node's newest snapshot, or saves the initial state of a cluster with a single member.
 
-use consensus_api::{
-    Engine, Failure, Index, Membership, NodeId, SnapshotMark, SnapshotStorage, StartError, StateMachine,
-};
-use replica::{Applier, ApplyWork, Replica};
+use consensus_api::{Engine, Failure, Index, Membership, NodeId, SnapshotMark, SnapshotStorage, StartError};
+use replica::{AnyApplier, ApplyWork, Replica};
 use tokio::sync::watch;
 
 use crate::disk::archive::Checkpoint;
 use crate::start::deferred_replay;
+use crate::start::machine::StartingMachine;
 use crate::worker::fallback_runtime::FallbackRuntime;
 use crate::worker::{restore, write_snapshot};
 
 /// Writes the snapshot of the initial state, if this node is the only initial member. Such a node waits for no peer, so its initial state
 /// is durable when `start` returns.
-pub(super) fn save_initial_state<S: StateMachine, E: Engine, P, R>(
+pub(super) fn save_initial_state<E: Engine, P, R>(
     replica: &mut Replica<E, P, R>,
-    applier: &mut Applier<S>,
+    applier: &mut AnyApplier,
     snapshots: &dyn SnapshotStorage,
     fallback: &FallbackRuntime,
 ) -> Result<(), StartError> {
@@ -40,13 +39,13 @@ pub(super) fn save_initial_state<S: StateMachine, E: Engine, P, R>(
 }
 
 /// Returns the applier of a starting node, and the result of [`restore_newest`].
-pub(super) fn recover_applier<S: StateMachine>(
-    machine: S,
+pub(super) fn recover_applier(
+    machine: Box<dyn StartingMachine>,
     members: &Membership,
     snapshots: &dyn SnapshotStorage,
     node: NodeId,
     fallback: &FallbackRuntime,
-) -> Result<(Applier<S>, Option<SnapshotMark>, u64), StartError> {
+) -> Result<(Box<AnyApplier>, Option<SnapshotMark>, u64), StartError> {
     let unusable = |Failure(problem)| StartError::Log { node, problem };
     let (machine, newest) = match fallback.wait(|| snapshots.latest()).map_err(unusable)?? {
         Some(newest) if deferred_replay::is_deferred(&*newest, fallback) => {
@@ -55,15 +54,15 @@ pub(super) fn recover_applier<S: StateMachine>(
         }
         newest => (machine, newest.map(|newest| newest.mark().clone())),
     };
-    let mut applier = Applier::open(machine, members.clone()).map_err(unusable)?;
+    let mut applier = machine.open(members.clone()).map_err(unusable)?.into_applier();
     let (snapshot, bytes) = restore_newest(&mut applier, snapshots, newest, node, fallback)?;
     applier.check_database(snapshot.as_ref().map_or(Index::ZERO, |mark| mark.index)).map_err(unusable)?;
     Ok((applier, snapshot, bytes))
 }
 
 /// Restores the newest snapshot, if there is one. Returns its mark, and its size as [`restore`] does.
-fn restore_newest<S: StateMachine>(
-    applier: &mut Applier<S>,
+fn restore_newest(
+    applier: &mut AnyApplier,
     snapshots: &dyn SnapshotStorage,
     newest: Option<SnapshotMark>,
     node: NodeId,

@@ -10,6 +10,8 @@ pub(crate) mod engine_kind;
 pub(crate) mod group_builder;
 pub(crate) mod host_builder;
 mod initial_state;
+pub(crate) mod launch;
+mod machine;
 mod replay;
 pub(crate) mod restore_backup;
 pub(crate) mod unsafe_recovery;

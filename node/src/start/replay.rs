@@ -1,9 +1,7 @@
 //! [`Replay`]: turns the snapshot and the entries of a survivor into the first snapshot of a new cluster.
 
-use consensus_api::{
-    Entry, Failure, Index, Membership, NodeId, SnapshotMark, SnapshotStorage, StartError, StateMachine,
-};
-use replica::{Applier, SharedOrigin};
+use consensus_api::{Entry, Failure, Index, NodeId, SnapshotMark, SnapshotStorage, StartError};
+use replica::{AnyApplier, SharedOrigin};
 use tokio::sync::watch;
 
 use crate::start::builder::check_persisted_index;
@@ -11,27 +9,26 @@ use crate::start::change_engine::refuse;
 use crate::worker::block_on::{WriteSnapshot, block_on};
 
 /// A state machine that is brought to the last entry of a survivor. All methods block.
-pub(super) struct Replay<S> {
+pub(super) struct Replay<'a> {
     /// The caller restores the survivor's snapshot into the applier, if there is a snapshot.
-    pub(super) applier: Applier<S>,
+    pub(super) applier: &'a mut AnyApplier,
     /// The node that errors name.
     node: NodeId,
     last: Index,
 }
 
-impl<S: StateMachine> Replay<S> {
-    /// Begins a replay up to the entry `last`, in the old cluster with this origin and this membership.
+impl<'a> Replay<'a> {
+    /// Begins a replay up to the entry `last`. `applier` was opened with the membership of the old
+    /// cluster, which has this origin.
     pub(super) fn new(
-        machine: S,
+        applier: &'a mut AnyApplier,
         node: NodeId,
         last: Index,
-        (origin, membership): (&SharedOrigin, &Membership),
+        origin: &SharedOrigin,
     ) -> Result<Self, StartError> {
-        let problem = |failure: Failure| refuse(node, failure.0);
-        let mut applier = Applier::open(machine, membership.clone()).map_err(problem)?;
         check_persisted_index(node, applier.persisted_index(), last)?;
         // The IDs of the sessions in the log depend on the origin.
-        applier.share_origin(origin).map_err(problem)?;
+        applier.share_origin(origin).map_err(|failure| refuse(node, failure.0))?;
         Ok(Self { applier, node, last })
     }
 
@@ -51,20 +48,15 @@ impl<S: StateMachine> Replay<S> {
         Ok(())
     }
 
-    /// Writes the state as the snapshot `mark` of the new cluster, and returns the state machine.
-    pub(super) fn save(
-        mut self,
-        snapshots: &dyn SnapshotStorage,
-        mark: &SnapshotMark,
-    ) -> Result<S, StartError> {
+    /// Writes the state as the snapshot `mark` of the new cluster.
+    pub(super) fn save(self, snapshots: &dyn SnapshotStorage, mark: &SnapshotMark) -> Result<(), StartError> {
         let problem = |failure: Failure| refuse(self.node, failure.0);
         let point = self.applier.snapshot().map_err(problem)?;
         let (_owner, owned) = watch::channel(());
         let mut copy = WriteSnapshot::new(block_on(snapshots.begin(mark))?, owned);
         point.write_to(&mut copy).map_err(|error| refuse(self.node, format!("its snapshot: {error}")))?;
         copy.finish()?;
-        self.applier.leave_cluster().map_err(problem)?;
-        Ok(self.applier.into_machine())
+        self.applier.leave_cluster().map_err(problem)
     }
 }
 

@@ -184,7 +184,7 @@ fn check<S: StateMachine>(backup: &Source, applier: &Applier<S>) -> Result<(), B
         let remedy = "its commands have another schema, so restore it with the program that wrote it";
         return Err(BackupError::Foreign { what: "service", found, expected, remedy });
     }
-    if let Some(persisted) = applier.persisted_index().filter(|persisted| *persisted > Index::ZERO) {
+    if let Some(persisted) = applier.erased().persisted_index().filter(|persisted| *persisted > Index::ZERO) {
         let cause =
             format!("it has a state of its own already, up to entry {persisted}; let it begin with none");
         return Err(state_error::<S>(info, Failure(cause)));

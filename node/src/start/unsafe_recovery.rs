@@ -18,7 +18,7 @@ use consensus_api::{
     SNAPSHOT_CHUNK_BYTES_MAX, Snapshot, SnapshotMark, SnapshotReader, SnapshotStorage, StartError,
     StateMachine, StoreId,
 };
-use replica::{SharedOrigin, SnapshotHeader, StoredOrigin, without_stores};
+use replica::{Applier, SharedOrigin, SnapshotHeader, StoredOrigin, without_stores};
 use tokio::sync::watch;
 
 use crate::disk::archive::Checkpoint;
@@ -203,7 +203,7 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
         let (engine, survivor_log) = (self.kind.name, self.survivor_log());
         let bootstrap = move || {
             block_on(attach_empty(&name, node, engine, &mut new))?;
-            let machine = survivor_log.replay(machine)?.save(&*new.snapshots(), &mark)?;
+            let machine = survivor_log.replay(machine, &*new.snapshots(), &mark)?;
             block_on(begin_after_snapshot(&mut new, mark))?;
             Ok(machine)
         };
@@ -302,15 +302,24 @@ struct SurvivorLog<R> {
 }
 
 impl<R: LogReader> SurvivorLog<R> {
-    /// Restores the snapshot and replays the log up to the last entry. Blocks.
-    fn replay<S: StateMachine>(&self, machine: S) -> Result<Replay<S>, StartError> {
-        let mut replay = Replay::new(machine, self.node, self.last, (&self.origin, &self.membership))?;
+    /// Restores the snapshot, replays the log up to the last entry, and saves the state as the
+    /// snapshot `first` of the new cluster. Blocks.
+    fn replay<S: StateMachine>(
+        &self,
+        machine: S,
+        to: &dyn SnapshotStorage,
+        first: &SnapshotMark,
+    ) -> Result<S, StartError> {
+        let applier = Applier::open(machine, self.membership.clone());
+        let mut applier = applier.map_err(|failure| refuse(self.node, failure.0))?;
+        let mut replay = Replay::new(applier.erased_mut(), self.node, self.last, &self.origin)?;
         if let Some(mark) = &self.snapshot {
-            restore(&mut replay.applier, &*self.snapshots, mark, &FallbackRuntime::not_needed())
+            restore(replay.applier, &*self.snapshots, mark, &FallbackRuntime::not_needed())
                 .map_err(|failure| refuse(self.node, failure.0))?;
         }
         replay.apply(|next| self.entries_from(next))?;
-        Ok(replay)
+        replay.save(to, first)?;
+        Ok(applier.into_machine())
     }
 
     /// Writes the snapshot and the entries as a deferred replay. Blocks.

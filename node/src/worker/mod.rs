@@ -10,12 +10,12 @@ use std::sync::Arc;
 use std::{mem, thread};
 
 use consensus_api::{
-    Entry, Failure, Index, LogTime, NodeId, Snapshot, SnapshotMark, SnapshotStorage, StateMachine,
-    StorageError,
+    Entry, Failure, Index, LogTime, NodeId, Snapshot, SnapshotMark, SnapshotStorage, StorageError,
 };
 use futures::channel::mpsc::UnboundedSender;
 use replica::{
-    Announcement, Applier, ApplyWork, ClusterVersion, PendingTimer, PointInTime, Tickets, catch_panic, caught,
+    Announcement, AnyApplier, ApplyWork, ClusterVersion, PendingTimer, PointInTime, ReplySink, Tickets,
+    catch_panic, caught,
 };
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
@@ -30,14 +30,11 @@ use crate::worker::block_on::{Owner, ReadSnapshot, WriteSnapshot, wait_for};
 use crate::worker::fallback_runtime::FallbackRuntime;
 use crate::worker::placement::Placement;
 
-/// An item of apply work, with the tickets of the state machine `S`.
-pub(crate) type ApplyWorkOf<S> = ApplyWork<ProposalTicket<<S as StateMachine>::Response>>;
-
 /// A batch of work for a worker.
-pub(crate) enum Work<S: StateMachine> {
-    Apply(Vec<ApplyWorkOf<S>>),
+pub(crate) enum Work {
+    Apply(Vec<ApplyWork<ProposalTicket>>),
     /// Reads of the current state.
-    Read(Vec<ReadTicket<S>>),
+    Read(Vec<ReadTicket>),
 }
 
 /// A report from the worker to the driver.
@@ -61,8 +58,8 @@ pub(crate) enum Feedback {
 }
 
 /// An applier, with the resources to take and restore snapshots.
-pub(crate) struct Worker<S: StateMachine> {
-    applier: Applier<S>,
+pub(crate) struct Worker {
+    applier: Box<AnyApplier>,
     snapshots: Arc<dyn SnapshotStorage>,
     /// The channel for reports from threads other than the driver's task.
     pub(crate) feedback: UnboundedSender<Feedback>,
@@ -89,8 +86,8 @@ pub(crate) struct Worker<S: StateMachine> {
 }
 
 /// The parts of a [`Worker`] that the builder provides.
-pub(crate) struct WorkerSetup<S> {
-    pub(crate) applier: Applier<S>,
+pub(crate) struct WorkerSetup {
+    pub(crate) applier: Box<AnyApplier>,
     pub(crate) snapshots: Arc<dyn SnapshotStorage>,
     pub(crate) runtime: Handle,
     pub(crate) placement: Placement,
@@ -99,10 +96,10 @@ pub(crate) struct WorkerSetup<S> {
     pub(crate) labels: BTreeMap<String, String>,
 }
 
-impl<S: StateMachine> Worker<S> {
+impl Worker {
     /// Returns a worker, and the sender that its owner holds for as long as it needs the worker.
     pub(crate) fn new(
-        setup: WorkerSetup<S>,
+        setup: WorkerSetup,
         feedback: UnboundedSender<Feedback>,
         writers: Option<Arc<Pool>>,
     ) -> (Self, watch::Sender<()>) {
@@ -140,7 +137,7 @@ impl<S: StateMachine> Worker<S> {
     }
 
     /// Executes `work`, and appends the reports to `feedback`.
-    pub(crate) fn execute(&mut self, work: Work<S>, feedback: &mut Vec<Feedback>) {
+    pub(crate) fn execute(&mut self, work: Work, feedback: &mut Vec<Feedback>) {
         match work {
             Work::Apply(works) => self.apply_all(works.into_iter(), feedback),
             Work::Read(reads) => self.read_all(reads.into_iter()),
@@ -149,7 +146,7 @@ impl<S: StateMachine> Worker<S> {
 
     /// Executes `works`, and appends the reports to `feedback`. Consecutive batches of entries are applied together, so that a state on disk
     /// commits its whole backlog at once.
-    pub(crate) fn execute_all(&mut self, works: impl Iterator<Item = Work<S>>, feedback: &mut Vec<Feedback>) {
+    pub(crate) fn execute_all(&mut self, works: impl Iterator<Item = Work>, feedback: &mut Vec<Feedback>) {
         let mut works = works.peekable();
         while let Some(mut work) = works.next() {
             while let Work::Apply(batch) = &mut work
@@ -169,7 +166,7 @@ impl<S: StateMachine> Worker<S> {
     /// Executes `works` in order, and appends the reports to `feedback`. Does nothing after a failure, because the node is about to stop.
     pub(crate) fn apply_all(
         &mut self,
-        mut works: impl Iterator<Item = ApplyWorkOf<S>>,
+        mut works: impl Iterator<Item = ApplyWork<ProposalTicket>>,
         feedback: &mut Vec<Feedback>,
     ) {
         if self.failed {
@@ -217,7 +214,10 @@ impl<S: StateMachine> Worker<S> {
     }
 
     /// Executes `works` for a state on disk. Consecutive entries share a transaction.
-    fn apply_on_disk(&mut self, works: impl Iterator<Item = ApplyWorkOf<S>>) -> Result<(), Failure> {
+    fn apply_on_disk(
+        &mut self,
+        works: impl Iterator<Item = ApplyWork<ProposalTicket>>,
+    ) -> Result<(), Failure> {
         let (mut entries, mut responders) = (Vec::new(), Vec::new());
         for work in works {
             match work {
@@ -237,9 +237,11 @@ impl<S: StateMachine> Worker<S> {
     }
 
     /// Applies `entries` to a state on disk. The clients get their responses after the commit, so that their next reads see their writes.
-    fn commit(&mut self, entries: &[Entry], responders: Vec<Responder<S::Response>>) -> Result<(), Failure> {
+    fn commit(&mut self, entries: &[Entry], responders: Vec<Responder>) -> Result<(), Failure> {
         for (replies, mut responder) in self.applier.apply_all(entries)?.into_iter().zip(responders) {
-            replies.into_iter().for_each(|reply| responder.respond(reply));
+            for reply in replies {
+                reply.lend(|reply| responder.respond(reply));
+            }
         }
         Ok(())
     }
@@ -250,7 +252,7 @@ impl<S: StateMachine> Worker<S> {
     }
 
     /// Runs reads on the current state. Drops them after a failure.
-    pub(crate) fn read_all(&mut self, reads: impl Iterator<Item = ReadTicket<S>>) {
+    pub(crate) fn read_all(&mut self, reads: impl Iterator<Item = ReadTicket>) {
         if self.failed {
             return;
         }
@@ -259,7 +261,7 @@ impl<S: StateMachine> Worker<S> {
     }
 
     /// Executes an item of work, and responds to the clients of an entry.
-    fn apply(&mut self, work: ApplyWorkOf<S>) -> Result<(), Failure> {
+    fn apply(&mut self, work: ApplyWork<ProposalTicket>) -> Result<(), Failure> {
         match work {
             ApplyWork::Entry { entry, mut tickets } => {
                 release_budget(&mut tickets);
@@ -268,10 +270,10 @@ impl<S: StateMachine> Worker<S> {
                     return Ok(());
                 }
                 if tickets.as_mut_slice().is_empty() {
-                    return self.applier.apply(&entry, drop);
+                    return self.applier.apply(&entry, &mut ReplySink::default());
                 }
                 let mut responder = Responder::new(entry.index, tickets);
-                self.applier.apply(&entry, |reply| responder.respond(reply))
+                self.applier.apply(&entry, &mut ReplySink::new(&mut |reply| responder.respond(reply)))
             }
             ApplyWork::Bootstrapped(members) => {
                 self.applier.bootstrapped(members);
@@ -347,14 +349,14 @@ impl<S: StateMachine> Worker<S> {
 }
 
 /// Releases the budget of an entry's requests. Call it before responding, because a client may send its next request at once.
-fn release_budget<A>(tickets: &mut Tickets<ProposalTicket<A>>) {
+fn release_budget(tickets: &mut Tickets<ProposalTicket>) {
     drop(Permit::merged(tickets.as_mut_slice().iter_mut().map(|ticket| &mut ticket.permit)));
 }
 
 /// Restores the newest snapshot, which must not be older than `mark`. Blocks. Returns the size in bytes that the next snapshot is expected
 /// to have.
-pub(crate) fn restore<S: StateMachine>(
-    applier: &mut Applier<S>,
+pub(crate) fn restore(
+    applier: &mut AnyApplier,
     snapshots: &dyn SnapshotStorage,
     mark: &SnapshotMark,
     fallback: &FallbackRuntime,

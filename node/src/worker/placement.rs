@@ -2,13 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use consensus_api::StateMachine;
-use replica::ApplyOn;
+use replica::{AnyMachine, ApplyOn};
 
 /// The place where a state machine runs.
 ///
 /// Unless an option sets the placement, a nonblocking state machine runs on the node's task from its first command. It moves to a thread
-/// permanently after a batch that takes longer than half a heartbeat, or once [`StateMachine::may_block`] returns `true`.
+/// permanently after a batch that takes longer than half a heartbeat, or once [`may_block`](consensus_api::StateMachine::may_block) returns `true`.
 #[derive(Debug)]
 pub(crate) struct Placement {
     on: ApplyOn,
@@ -18,7 +17,7 @@ pub(crate) struct Placement {
 
 impl Placement {
     /// Returns the initial placement of `machine`. `configured` is [`NodeConfig::apply_on`](crate::NodeConfig::apply_on).
-    pub(crate) fn of(machine: &impl StateMachine, configured: Option<ApplyOn>, heartbeat: Duration) -> Self {
+    pub(crate) fn of(machine: &dyn AnyMachine, configured: Option<ApplyOn>, heartbeat: Duration) -> Self {
         match configured {
             Some(on) => Self::fixed(on),
             None if machine.applied().is_some() || machine.may_block() => Self::fixed(ApplyOn::Thread),
@@ -54,7 +53,7 @@ impl Placement {
     }
 
     /// Moves the state machine to a thread if it reports that it may block.
-    pub(crate) fn check_may_block(&mut self, machine: &impl StateMachine) {
+    pub(crate) fn check_may_block(&mut self, machine: &dyn AnyMachine) {
         if self.batch_time_max.is_some() && machine.may_block() {
             tracing::info!("the state machine reports that it may block; it runs on a thread from now on");
             *self = Self::fixed(ApplyOn::Thread);

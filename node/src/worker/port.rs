@@ -3,25 +3,25 @@
 use std::sync::{Arc, mpsc};
 use std::{io, mem, thread};
 
-use consensus_api::{Failure, NodeId, StateMachine};
+use consensus_api::{Failure, NodeId};
 use futures::channel::mpsc::{UnboundedReceiver, unbounded};
 use replica::{ApplyOn, ApplyWork, caught};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::sync::watch;
 use tracing::Span;
 
-use crate::handle::ticket::ReadTicket;
+use crate::handle::ticket::{ProposalTicket, ReadTicket};
 use crate::pool::Pools;
 use crate::worker::block_on::{block_on, run_on_thread};
-use crate::worker::{ApplyWorkOf, Feedback, Work, Worker, WorkerSetup};
+use crate::worker::{Feedback, Work, Worker, WorkerSetup};
 
 /// Maximum number of commands in a batch on the node's task. A larger batch runs on a thread, because it would delay heartbeats even if
 /// each command is fast.
 const COMMANDS_MAX: u32 = 5000;
 
 /// The driver's handle to its worker. It moves the worker between the node's task and threads.
-pub(crate) struct WorkerPort<S: StateMachine> {
-    executor: Executor<S>,
+pub(crate) struct WorkerPort {
+    executor: Executor,
     threads: Threads,
     /// Dropping this sender, however the node ends, cancels a snapshot in progress.
     owner: watch::Sender<()>,
@@ -36,27 +36,27 @@ pub(crate) enum Threads {
 }
 
 /// The current location of the worker.
-enum Executor<S: StateMachine> {
+enum Executor {
     /// The worker is on the node's task.
-    Inline(Box<Worker<S>>),
+    Inline(Box<Worker>),
     /// The worker is on a dedicated thread, which returns it once its placement is inline.
-    Thread { work: mpsc::Sender<Work<S>>, returned: oneshot::Receiver<Returned<S>> },
+    Thread { work: mpsc::Sender<Work>, returned: oneshot::Receiver<Returned> },
     /// The worker is on the host's pool, which returns it after each job. So a busy state machine does not monopolize a thread.
-    Pool { returned: oneshot::Receiver<Box<Worker<S>>>, waiting: Vec<Work<S>> },
+    Pool { returned: oneshot::Receiver<Box<Worker>>, waiting: Vec<Work> },
     /// The worker is lost: no thread could be spawned, and it must not run on the node's task.
     Gone,
 }
 
 /// The value that a dedicated thread returns when it exits.
-struct Returned<S: StateMachine> {
-    worker: Box<Worker<S>>,
+struct Returned {
+    worker: Box<Worker>,
     /// The work that arrived too late for the thread.
-    works: mpsc::Receiver<Work<S>>,
+    works: mpsc::Receiver<Work>,
 }
 
-impl<S: StateMachine> WorkerPort<S> {
+impl WorkerPort {
     /// Returns a port whose worker is on the node's task, and the receiver of the reports that the worker sends from other threads.
-    pub(crate) fn new(setup: WorkerSetup<S>, threads: Threads) -> (Self, UnboundedReceiver<Feedback>) {
+    pub(crate) fn new(setup: WorkerSetup, threads: Threads) -> (Self, UnboundedReceiver<Feedback>) {
         let (feedback, reports) = unbounded();
         let writers =
             if let Threads::Shared(pools) = &threads { Some(pools.snapshots.clone()) } else { None };
@@ -89,7 +89,11 @@ impl<S: StateMachine> WorkerPort<S> {
     }
 
     /// Drains `works` into the worker. An inline worker appends its reports to `feedback` at once. Returns `false` if the worker is lost.
-    pub(crate) fn apply(&mut self, works: &mut Vec<ApplyWorkOf<S>>, feedback: &mut Vec<Feedback>) -> bool {
+    pub(crate) fn apply(
+        &mut self,
+        works: &mut Vec<ApplyWork<ProposalTicket>>,
+        feedback: &mut Vec<Feedback>,
+    ) -> bool {
         match &mut self.executor {
             Executor::Inline(worker) if worker.placement.on() == ApplyOn::Inline && !takes_long(works) => {
                 worker.run_timed(|worker| worker.apply_all(works.drain(..), feedback));
@@ -105,7 +109,7 @@ impl<S: StateMachine> WorkerPort<S> {
     }
 
     /// Drains `reads` into the worker, like [`apply`](Self::apply). Returns `false` if the worker is lost.
-    pub(crate) fn read(&mut self, reads: &mut Vec<ReadTicket<S>>, feedback: &mut Vec<Feedback>) -> bool {
+    pub(crate) fn read(&mut self, reads: &mut Vec<ReadTicket>, feedback: &mut Vec<Feedback>) -> bool {
         match &mut self.executor {
             Executor::Inline(worker) if worker.placement.on() == ApplyOn::Inline => {
                 worker.run_timed(|worker| worker.read_all(reads.drain(..)));
@@ -143,7 +147,7 @@ impl<S: StateMachine> WorkerPort<S> {
     }
 
     /// Runs or queues `work`, and first moves the worker to a thread if needed. Returns `false` if the worker is lost.
-    fn dispatch(&mut self, work: Work<S>, feedback: &mut Vec<Feedback>) -> bool {
+    fn dispatch(&mut self, work: Work, feedback: &mut Vec<Feedback>) -> bool {
         let needs_thread = matches!(&work, Work::Apply(works) if takes_long(works));
         let moves_to_thread = matches!(&self.executor, Executor::Inline(worker) if needs_thread || worker.placement.on() == ApplyOn::Thread);
         if moves_to_thread
@@ -177,7 +181,7 @@ impl<S: StateMachine> WorkerPort<S> {
     }
 
     /// Moves the worker to a new dedicated thread. Returns the worker with the error if the thread cannot be spawned.
-    fn move_to_thread(&mut self, worker: Box<Worker<S>>) -> Result<(), (io::Error, Box<Worker<S>>)> {
+    fn move_to_thread(&mut self, worker: Box<Worker>) -> Result<(), (io::Error, Box<Worker>)> {
         let ((work, works), (return_to, returned)) = (mpsc::channel(), oneshot::channel());
         let (sender, receiver) = mpsc::sync_channel(1);
         let span = Span::current();
@@ -201,7 +205,7 @@ impl<S: StateMachine> WorkerPort<S> {
     }
 
     /// Waits until the worker has finished its work. Returns the worker if it is still alive, because dropping its state may be slow.
-    pub(crate) async fn end(mut self) -> Option<Box<Worker<S>>> {
+    pub(crate) async fn end(mut self) -> Option<Box<Worker>> {
         while let Executor::Pool { returned, waiting } = &mut self.executor {
             let (worker, works) = (returned.await.ok()?, mem::take(waiting));
             self.executor = match &self.threads {
@@ -231,11 +235,7 @@ impl<S: StateMachine> WorkerPort<S> {
 }
 
 /// Runs `works` as a single job on the pool, which then returns the worker.
-fn run_on_pool<S: StateMachine>(
-    pools: &Pools,
-    mut worker: Box<Worker<S>>,
-    works: Vec<Work<S>>,
-) -> Executor<S> {
+fn run_on_pool(pools: &Pools, mut worker: Box<Worker>, works: Vec<Work>) -> Executor {
     let (return_to, returned) = oneshot::channel();
     pools.machines.run(move || {
         let (reports, mut feedback) = (worker.feedback.clone(), Vec::new());
@@ -249,11 +249,7 @@ fn run_on_pool<S: StateMachine>(
 }
 
 /// The main loop of a dedicated thread. Runs work until the worker's placement is inline, or the node has ended.
-fn run<S: StateMachine>(
-    mut worker: Box<Worker<S>>,
-    works: mpsc::Receiver<Work<S>>,
-    return_to: oneshot::Sender<Returned<S>>,
-) {
+fn run(mut worker: Box<Worker>, works: mpsc::Receiver<Work>, return_to: oneshot::Sender<Returned>) {
     let (reports, runtime, mut feedback) = (worker.feedback.clone(), worker.runtime.clone(), Vec::new());
     let _guard = runtime.enter();
     // The node may have stopped meanwhile.

@@ -62,7 +62,7 @@ impl<D: DiskStateMachine> Databases<D> {
 }
 
 fn directory_of<D: DiskStateMachine>(replica: &Applier<OnDisk<D>>) -> PathBuf {
-    replica.database().map(|database| database.directory().to_owned()).unwrap_or_default()
+    replica.erased().database().map(|database| database.directory().to_owned()).unwrap_or_default()
 }
 
 /// Checks the guarantees. The arguments are as for [`disk_state_machine`](fn@super::disk_state_machine).
@@ -92,7 +92,7 @@ pub fn all<D: DiskStateMachine, V: PartialEq>(
 
 /// Checks that records of any size are stored and replaced, and that other records stay.
 fn records<D: DiskStateMachine>(subject: &Subject<'_, OnDisk<D>>) -> Result<(), Broken> {
-    let Some(database) = subject.start()?.database().cloned() else { return Ok(()) };
+    let Some(database) = subject.start()?.erased().database().cloned() else { return Ok(()) };
     let record = |key| subject.attempt(format_args!("record {key} cannot be read"), || database.record(key));
     require(record(7)?.is_none(), RECORDS, || "a record that was never stored is not `None`".to_owned())?;
     let large: Vec<u8> = (0..=u8::MAX).cycle().take(1 << 20).collect();
@@ -159,7 +159,7 @@ fn reopening<D: DiskStateMachine>(
 ) -> Result<(), Broken> {
     let (middle, who) = (script.len() / 2, "a database that was closed and opened");
     let replica = script.replica(subject, middle)?;
-    subject.attempt("`flush` fails", || replica.flush())?;
+    subject.attempt("`flush` fails", || replica.erased().flush())?;
     let directory = directory_of(&replica);
     drop(replica);
     let mut replica = subject.start_with(|| databases.open_in(&directory))?;
@@ -191,7 +191,7 @@ fn crashes<D: DiskStateMachine>(
         let end = script.len().min(first + step);
         script.apply(subject.promise, &mut replica, first..end, 1, "a second replica")?;
         if flushes {
-            subject.attempt("`flush` fails", || replica.flush())?;
+            subject.attempt("`flush` fails", || replica.erased().flush())?;
         }
         let recovered = databases.after_crash(subject, &replica)?;
         let kept = recovered.applied().0 as usize;

@@ -48,10 +48,12 @@ fn voters(count: u64) -> Membership {
 
 /// Returns the earliest timer of a replica, with its encoded command.
 fn next_timer<S: StateMachine>(replica: &Applier<S>) -> Result<Option<(LogTime, Bytes)>, Failure> {
-    let timer =
-        replica.database().map_or_else(|| Ok(replica.machine().next_timer()), |it| it.next_timer())?;
-    let timer = timer.filter(|(_, command)| S::version_needed(command) <= replica.cluster_version().machine);
-    timer.map(|(due, command)| Ok((due, command.into_bytes().map_err(|error| Failure(error.0))?))).transpose()
+    let replica = replica.erased();
+    let version = replica.cluster_version().machine;
+    match replica.database() {
+        Some(database) => database.next_timer(version),
+        None => replica.machine().next_timer(version),
+    }
 }
 
 impl<S: StateMachine> Subject<'_, S> {
@@ -125,7 +127,7 @@ impl Script {
         commands: Vec<S::Command>,
     ) -> Result<Self, Broken> {
         let mut writer = Writer { subject, replica: subject.start()?, script: Self::default(), commands: 0 };
-        writer.script.first = writer.replica.persisted_index().map_or(0, |index| index.0 as usize);
+        writer.script.first = writer.replica.erased().persisted_index().map_or(0, |index| index.0 as usize);
         (0..writer.script.first).try_for_each(|_| writer.append(EntryKind::Noop, 0, Bytes::new()))?;
         writer.agree_on(0)?;
         let supported =

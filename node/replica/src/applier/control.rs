@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes, TryGetError};
-use consensus_api::database::Execute;
 use consensus_api::mutation::mutated;
-use consensus_api::{ApplyContext, Failure, Index, LogTime, Member, NodeId, Payload, StateMachine};
+use consensus_api::{ApplyContext, Failure, Index, LogTime, Member, NodeId};
 
-use crate::applier::{Applier, catch_panic, decode_command};
+use crate::applier::{AnyApplier, OpenTransaction, catch_panic};
 use crate::control_entry::{Announcement, Labels, PendingTimer, get_labels, put_labels};
 
 /// The replicated state of timers and labels.
@@ -38,7 +37,7 @@ impl ControlState {
     }
 }
 
-impl<S: StateMachine> Applier<S> {
+impl AnyApplier {
     /// Returns the members with their labels as of the last applied entry, sorted by ID.
     pub fn members(&self) -> Vec<Member> {
         let member = |id| Member {
@@ -53,47 +52,32 @@ impl<S: StateMachine> Applier<S> {
     }
 
     /// Returns the state machine's earliest timer, unless a member is too old for it.
-    #[doc(hidden)]
     pub fn next_timer(&self) -> Result<Option<PendingTimer>, Failure> {
         if !self.version_with_origin().has_cluster_ids() || self.is_ahead() {
             return Ok(None);
         }
-        catch_panic(|| {
-            let timer = match &self.disk {
-                Some(disk) => disk.database.next_timer()?,
-                None => self.machine.next_timer(),
-            };
-            let Some((due, command)) = timer.filter(|(_, command)| self.is_agreed(command)) else {
-                return Ok(None);
-            };
-            let command = command.into_bytes();
-            let command =
-                command.map_err(|error| Failure(format!("the command of a timer is invalid: {error}")))?;
-            Ok(Some(PendingTimer { due, command, last_fired: self.control.last_fired }))
-        })
+        let timer = catch_panic(|| match &self.disk {
+            Some(disk) => disk.database.next_timer(self.version.machine),
+            None => self.machine.next_timer(self.version.machine),
+        })?;
+        Ok(timer.map(|(due, command)| PendingTimer { due, command, last_fired: self.control.last_fired }))
     }
 
     /// Returns the announcement that `node` has to propose, if the log lacks its `labels` or the state machine lacks the members.
-    #[doc(hidden)]
     pub fn announcement(&self, node: NodeId, labels: &Labels) -> Result<Option<Announcement>, Failure> {
         if !self.version_with_origin().has_cluster_ids() || !self.membership.contains(node) {
             return Ok(None);
         }
         let is_needed = match self.control.labels.get(&node) {
             Some(announced) => announced != labels,
-            None => !labels.is_empty() || catch_panic(|| Ok(S::members_changed(&self.members()).is_some()))?,
+            None => !labels.is_empty() || catch_panic(|| Ok(self.machine.wants_members(&self.members())))?,
         };
         Ok(is_needed.then(|| Announcement { membership: self.membership.clone(), labels: labels.clone() }))
     }
 
     /// Returns whether the result of [`announcement`](Self::announcement) may have changed since the last call.
-    #[doc(hidden)]
     pub const fn take_members_changed(&mut self) -> bool {
         std::mem::replace(&mut self.have_members_changed, false)
-    }
-
-    fn is_agreed(&self, command: &S::Command) -> bool {
-        S::version_needed(command) <= self.version.machine
     }
 
     /// Applies the command of a timer that was due at `due` in the state after entry `seen`. Returns whether the command was applied.
@@ -106,7 +90,7 @@ impl<S: StateMachine> Applier<S> {
         seen: Index,
         due: LogTime,
         command: Bytes,
-        execute: &mut Option<Execute<'_, S>>,
+        transaction: &mut OpenTransaction<'_>,
     ) -> Result<bool, Failure> {
         let mut is_stale = seen < self.control.last_fired;
         is_stale &= !mutated("node/timer-fires-again");
@@ -115,7 +99,7 @@ impl<S: StateMachine> Applier<S> {
         }
         self.control.last_fired = at.index;
         if !self.is_persisted(at.index) {
-            self.execute(at, catch_panic(|| decode_command(command))?, execute)?;
+            self.executor(transaction).execute_timer(at, command)?;
         }
         Ok(true)
     }
@@ -126,7 +110,7 @@ impl<S: StateMachine> Applier<S> {
         at: ApplyContext,
         member: NodeId,
         announcement: Announcement,
-        execute: &mut Option<Execute<'_, S>>,
+        transaction: &mut OpenTransaction<'_>,
     ) -> Result<(), Failure> {
         if self.membership.members().next().is_none() {
             self.membership = announcement.membership;
@@ -136,22 +120,22 @@ impl<S: StateMachine> Applier<S> {
             return Ok(());
         }
         self.control.labels.insert(member, announcement.labels);
-        self.pass_members(at, execute)
+        self.pass_members(at, transaction)
     }
 
     /// Drops the labels of removed members, and applies the command that passes the members to the state machine, if it has such a command.
     pub(super) fn pass_members(
         &mut self,
         at: ApplyContext,
-        execute: &mut Option<Execute<'_, S>>,
+        transaction: &mut OpenTransaction<'_>,
     ) -> Result<(), Failure> {
         self.control.labels.retain(|member, _| self.membership.contains(*member));
         self.have_members_changed = true;
-        let command =
-            catch_panic(|| Ok(S::members_changed(&self.members()).filter(|it| self.is_agreed(it))))?;
-        match command.filter(|_| !self.is_persisted(at.index)) {
-            Some(command) => self.execute(at, command, execute).map(drop),
-            None => Ok(()),
+        if self.is_persisted(at.index) {
+            return Ok(());
         }
+        let members = self.members();
+        let version = self.version.machine;
+        self.executor(transaction).pass_members(at, &members, version)
     }
 }

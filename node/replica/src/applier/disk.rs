@@ -16,19 +16,18 @@ use std::io::Read;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
-use consensus_api::database::{Database, Execute, FIRST_RECORD_KEY, Records};
+use consensus_api::database::{FIRST_RECORD_KEY, Records};
 use consensus_api::mutation::mutated;
-use consensus_api::{
-    ClusterId, Entry, Failure, Generation, Index, LogTime, Membership, SnapshotMark, StateMachine,
-};
+use consensus_api::{ClusterId, Entry, Failure, Generation, Index, LogTime, Membership, SnapshotMark};
 
 use crate::applier::control::ControlState;
+use crate::applier::machine::AnyDatabase;
 use crate::applier::sessions::{Limits, Sessions};
-use crate::applier::{Applier, catch_panic};
+use crate::applier::{AnyApplier, OpenTransaction, catch_panic};
 use crate::cluster_version::ClusterVersion;
 use crate::control_entry::{get_bytes, put_bytes};
 use crate::origin::{get_array, get_option, put_option};
-use crate::reply::Reply;
+use crate::reply::{AnyReply, BoxedReply, ReplySink};
 use crate::snapshot_header::SnapshotHeader;
 
 const PROGRESS_KEY: u32 = FIRST_RECORD_KEY;
@@ -40,40 +39,33 @@ const FORMAT: u8 = 1;
 const JOURNAL_BYTES_MIN: usize = 64 << 10;
 
 /// The database of a state on disk, and the size of its records.
-pub(crate) struct DiskState<S> {
-    pub(crate) database: Arc<dyn Database<S>>,
+pub(crate) struct DiskState {
+    pub(crate) database: Arc<dyn AnyDatabase>,
     /// The size of the base record in bytes. `None` if the next transaction must write a base.
     base_bytes: Option<usize>,
     journal_records: u32,
     journal_bytes: usize,
 }
 
-impl<S> fmt::Debug for DiskState<S> {
+impl fmt::Debug for DiskState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("DiskState").field("journal_records", &self.journal_records).finish_non_exhaustive()
     }
 }
 
-/// The responses to the commands of an entry.
-type Replies<S> = Vec<Reply<<S as StateMachine>::Response>>;
-
-#[doc(hidden)]
-impl<S: StateMachine> Applier<S> {
-    /// Returns an applier like [`new`](Self::new). For a state on disk, the applier continues after the last entry in the database.
-    pub fn open(machine: S, members: Membership) -> Result<Self, Failure> {
-        let database = machine.database();
-        let mut applier = Self::new(machine, members);
-        if let Some(database) = database {
-            let mut disk = DiskState { database, base_bytes: None, journal_records: 0, journal_bytes: 0 };
-            catch_panic(|| applier.load_records(&mut disk))?;
-            applier.sessions.start_journal();
-            applier.disk = Some(Box::new(disk));
-        }
-        Ok(applier)
+impl AnyApplier {
+    /// Makes a new applier continue after the last entry in the database, if the state is on disk.
+    pub(super) fn open_database(&mut self) -> Result<(), Failure> {
+        let Some(database) = self.machine.database() else { return Ok(()) };
+        let mut disk = DiskState { database, base_bytes: None, journal_records: 0, journal_bytes: 0 };
+        catch_panic(|| self.load_records(&mut disk))?;
+        self.sessions.start_journal();
+        self.disk = Some(Box::new(disk));
+        Ok(())
     }
 
     /// Returns the database of a state on disk.
-    pub fn database(&self) -> Option<&Arc<dyn Database<S>>> {
+    pub fn database(&self) -> Option<&Arc<dyn AnyDatabase>> {
         self.disk.as_ref().map(|disk| &disk.database)
     }
 
@@ -101,14 +93,15 @@ impl<S: StateMachine> Applier<S> {
 
     /// Applies the next entries, and returns the responses for each entry. A state on disk commits them in 1 transaction, and in a further
     /// transaction from each change of the agreed version on.
-    pub fn apply_all(&mut self, entries: &[Entry]) -> Result<Vec<Replies<S>>, Failure> {
+    pub fn apply_all(&mut self, entries: &[Entry]) -> Result<Vec<Vec<BoxedReply>>, Failure> {
         let mut replies = Vec::with_capacity(entries.len());
         for entries in entries.chunk_by(|_, next| ClusterVersion::agreed_in(next).is_none()) {
             let agreed = entries.first().and_then(ClusterVersion::agreed_in).unwrap_or_default();
-            self.in_transaction(self.version.highest(agreed), |applier, execute| {
+            self.in_transaction(self.version.highest(agreed), |applier, transaction| {
                 entries.iter().try_for_each(|entry| {
                     let mut of_entry = Vec::new();
-                    applier.apply_entry(entry, execute, |reply| of_entry.push(reply))?;
+                    let mut keep = |reply: AnyReply<'_>| of_entry.push(reply.into_boxed());
+                    applier.apply_entry(entry, transaction, &mut ReplySink::new(&mut keep))?;
                     replies.push(of_entry);
                     Ok(())
                 })
@@ -121,15 +114,15 @@ impl<S: StateMachine> Applier<S> {
     pub(super) fn in_transaction(
         &mut self,
         version: ClusterVersion,
-        work: impl FnOnce(&mut Self, &mut Option<Execute<'_, S>>) -> Result<(), Failure>,
+        work: impl FnOnce(&mut Self, &mut OpenTransaction<'_>) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let Some(database) = self.database().cloned() else { return work(self, &mut None) };
         let writes_all_records = self.disk.as_ref().is_some_and(|disk| disk.base_bytes.is_none());
         let (mut work, mut result, first) = (Some(work), None, self.applied.next());
         let committed = catch_panic(|| {
-            database.commit(version.machine, &mut |execute| {
+            database.commit(version.machine, &mut |transaction| {
                 let work = work.take().ok_or_else(|| Failure("a batch was applied twice".to_owned()))?;
-                result.insert(work(self, &mut Some(execute))).clone()?;
+                result.insert(work(self, &mut Some(transaction))).clone()?;
                 self.records(first)
             })
         });
@@ -193,7 +186,7 @@ impl<S: StateMachine> Applier<S> {
     }
 
     /// Restores the applier from the records, if the database has any.
-    fn load_records(&mut self, disk: &mut DiskState<S>) -> Result<(), Failure> {
+    fn load_records(&mut self, disk: &mut DiskState) -> Result<(), Failure> {
         let Some(progress) = disk.database.record(PROGRESS_KEY)? else { return Ok(()) };
         if progress.first().is_some_and(|format| *format > FORMAT) {
             return Err(Failure("the database was written by a newer version; use that version".to_owned()));
@@ -263,7 +256,7 @@ impl<S: StateMachine> Applier<S> {
         }
         let records = self.all_records()?;
         catch_panic(|| database.replace(index, header.version.machine, from, records))?;
-        self.machine = database.view();
+        database.update_view(&mut self.machine);
         Ok(())
     }
 

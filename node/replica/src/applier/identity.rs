@@ -6,11 +6,10 @@ use std::io;
 use consensus_api::mutation::mutated;
 use consensus_api::{
     ApplyContext, ClusterId, Entry, Failure, Generation, Index, LogTime, Membership, SessionId, Snapshot,
-    StateMachine,
 };
 use sha2::{Digest, Sha256};
 
-use crate::applier::{Applier, catch_panic};
+use crate::applier::{AnyApplier, catch_panic};
 use crate::cluster_version::ClusterVersion;
 use crate::message::state_checksum::StateChecksum;
 use crate::origin::initial_state::{Digesting, InitialState};
@@ -24,14 +23,13 @@ const UNIQUE_BIT: u32 = 1 << 31;
 /// The index of the snapshot that holds the initial state passed to the builder.
 const INITIAL_STATE_INDEX: Index = Index(1);
 
-impl<S: StateMachine> Applier<S> {
+impl AnyApplier {
     /// Returns the ID of the cluster, if it is known.
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.origin.get().map(|origin| origin.id)
     }
 
     /// Adopts the origin of the node's log. Fails if the snapshot or the state machine's persistent data belongs to another cluster.
-    #[doc(hidden)]
     pub fn share_origin(&mut self, log_origin: &SharedOrigin) -> Result<(), Failure> {
         let snapshot_origin = std::mem::replace(&mut self.origin, log_origin.clone());
         if let Some(origin) = snapshot_origin.get() {
@@ -59,7 +57,6 @@ impl<S: StateMachine> Applier<S> {
     }
 
     /// Clears the cluster ID, also in a persistent state machine, before the state seeds a new cluster.
-    #[doc(hidden)]
     pub fn leave_cluster(&mut self) -> Result<(), Failure> {
         self.origin = SharedOrigin::default();
         if self.disk.is_some() {

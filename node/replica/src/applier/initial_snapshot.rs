@@ -23,5 +23,5 @@ pub fn write_initial_snapshot<S: StateMachine>(machine: &S, out: &mut dyn Write)
     let is_on_disk = machine.database().is_some();
     SnapshotHeader { is_on_disk, ..SnapshotHeader::new(LogTime::ZERO, version) }.write_to(out)?;
     Sessions::new(&Limits::CURRENT).snapshot().write_to(LogTime::ZERO, out)?;
-    Verifier::of::<S>(version.machine).write(machine.snapshot_at(version.machine), out)
+    Verifier::new(S::proofread, version.machine).write(machine.snapshot_at(version.machine), out)
 }

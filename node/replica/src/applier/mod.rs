@@ -1,48 +1,54 @@
-//! [`Applier`]: owns the state machine, and applies committed entries to it.
+//! [`AnyApplier`]: owns the state machine, and applies committed entries to it.
 
 mod control;
 pub(crate) mod disk;
 pub(crate) mod divergence;
+mod executor;
 pub(crate) mod identity;
 pub(crate) mod initial_snapshot;
+pub(crate) mod machine;
 pub(crate) mod point_in_time;
 mod responses;
 pub(crate) mod sessions;
 pub(crate) mod skipped;
 #[cfg(test)]
 mod tests;
+mod typed;
 pub(crate) mod verification;
 
 use std::cell::Cell;
 use std::io::{self, Read};
 
 use bytes::Bytes;
-use consensus_api::database::Execute;
 use consensus_api::mutation::mutated;
 use consensus_api::{
     ApplyContext, ClusterId, Entry, EntryKind, Error, Failure, Generation, Index, LogTime, Membership,
-    Payload, SessionOp, SnapshotMark, StateMachine,
+    SessionOp, SnapshotMark, StateMachine,
 };
 
 use crate::applier::control::ControlState;
 use crate::applier::disk::DiskState;
 use crate::applier::divergence::DivergenceDetector;
+use crate::applier::executor::Executor;
+use crate::applier::machine::{AnyMachine, AnySnapshot};
 pub use crate::applier::point_in_time::PointInTime;
 use crate::applier::sessions::{Limits, Lookup, Sessions};
 use crate::applier::skipped::Skipped;
+pub use crate::applier::typed::Applier;
+use crate::applier::verification::Verifier;
 use crate::cluster_version::ClusterVersion;
 use crate::control_entry::{Announcement, LABELS_SESSION, TIMER_SESSION};
 use crate::origin::initial_state::Digesting;
 use crate::origin::{Origin, SharedOrigin};
 use crate::panics::caught;
-use crate::reply::{Reply, SessionAnswer};
+use crate::reply::{Reply, ReplySink, SessionAnswer};
 use crate::snapshot_header::SnapshotHeader;
 
-/// A state machine with its applied index and its client sessions. It applies entries, and takes and restores snapshots. All calls are
-/// synchronous.
+/// The implementation of [`Applier`], for a state machine of any type.
+///
+/// The methods exist only for the default of `M`, so they are compiled once, in this crate.
 #[derive(Debug)]
-pub struct Applier<S> {
-    machine: S,
+pub struct AnyApplier<M: ?Sized = dyn AnyMachine> {
     applied: Index,
     generation: Generation,
     membership: Membership,
@@ -53,7 +59,7 @@ pub struct Applier<S> {
     /// Whether the members, their labels or the agreed version have changed since the last report.
     have_members_changed: bool,
     /// Set for a state on disk.
-    disk: Option<Box<DiskState<S>>>,
+    disk: Option<Box<DiskState>>,
     divergence: DivergenceDetector,
     /// The agreed cluster version as of the last applied entry.
     version: ClusterVersion,
@@ -67,15 +73,20 @@ pub struct Applier<S> {
     machine_cluster: Option<ClusterId>,
     /// The digest of the restored snapshot, if the initial members have to compare it. Otherwise zero.
     stored_digest: [u8; 16],
+    /// The last field, so that a reference to the applier coerces to the default of `M`.
+    machine: M,
 }
 
-impl<S: StateMachine> Applier<S> {
+/// The open transaction of a state on disk. `None` for a state in memory.
+type OpenTransaction<'a> = Option<&'a mut dyn Executor>;
+
+impl<S: StateMachine> AnyApplier<S> {
     /// Returns an applier with applied index 0.
-    pub fn new(machine: S, members: Membership) -> Self {
+    fn new(machine: S, members: Membership) -> Self {
         Self {
-            persisted: machine.applied(),
+            persisted: StateMachine::applied(&machine),
             origin: SharedOrigin::default(),
-            machine_cluster: machine.cluster_id(),
+            machine_cluster: StateMachine::cluster_id(&machine),
             stored_digest: [0; 16],
             version: ClusterVersion::default(),
             supported_version: ClusterVersion::with_machine(machine.machine_version()),
@@ -92,12 +103,12 @@ impl<S: StateMachine> Applier<S> {
             disk: None,
         }
     }
+}
 
-    /// Enables a comparison of state digests with the other replicas every `entries` entries. 0 disables it.
-    #[must_use]
-    pub fn comparing_every(mut self, entries: u64) -> Self {
+impl AnyApplier {
+    /// Enables a comparison of state digests every `entries` entries. 0 disables it.
+    pub fn compare_every(&mut self, entries: u64) {
         self.divergence = DivergenceDetector::new(entries);
-        self
     }
 
     /// Records the initial members of a bootstrapped cluster. If the cluster has an initial state, the applied index moves to the snapshot
@@ -117,13 +128,8 @@ impl<S: StateMachine> Applier<S> {
     }
 
     /// Returns the state machine.
-    pub const fn machine(&self) -> &S {
+    pub const fn machine(&self) -> &dyn AnyMachine {
         &self.machine
-    }
-
-    /// Returns the state machine, and drops the rest of the applier.
-    pub fn into_machine(self) -> S {
-        self.machine
     }
 
     /// Returns the applied index.
@@ -147,13 +153,11 @@ impl<S: StateMachine> Applier<S> {
     }
 
     /// Returns the commands in the log that were not applied.
-    #[doc(hidden)]
     pub const fn skipped(&self) -> &Skipped {
         &self.skipped
     }
 
     /// Reports that the log is compacted up to `index`.
-    #[doc(hidden)]
     pub fn log_compacted(&mut self, index: Index) {
         self.skipped.forget_upto(index.min(self.applied));
     }
@@ -168,25 +172,23 @@ impl<S: StateMachine> Applier<S> {
         self.persisted.is_some_and(|persisted| persisted > self.applied)
     }
 
-    /// Applies the next entry, and calls `reply` with the response to each command.
-    ///
-    /// # Errors
-    /// [`Failure`] if the state machine fails or panics, or if a command cannot be decoded. The entry then counts as not applied, and the
-    /// caller must not apply further entries.
-    pub fn apply(&mut self, entry: &Entry, reply: impl FnMut(Reply<S::Response>)) -> Result<(), Failure> {
+    /// Applies the next entry like [`Applier::apply`].
+    pub fn apply(&mut self, entry: &Entry, replies: &mut ReplySink<'_>) -> Result<(), Failure> {
         if self.disk.is_none() {
-            return self.apply_entry(entry, &mut None, reply);
+            return self.apply_entry(entry, &mut None, replies);
         }
-        self.apply_all(std::slice::from_ref(entry))?.into_iter().flatten().for_each(reply);
+        for reply in self.apply_all(std::slice::from_ref(entry))?.into_iter().flatten() {
+            reply.lend(|reply| replies.send(reply));
+        }
         Ok(())
     }
 
-    /// Applies the next entry. For a state on disk, `execute` applies a command in the open transaction.
+    /// Applies the next entry, for a state on disk in its open transaction.
     fn apply_entry(
         &mut self,
         entry: &Entry,
-        execute: &mut Option<Execute<'_, S>>,
-        reply: impl FnMut(Reply<S::Response>),
+        transaction: &mut OpenTransaction<'_>,
+        replies: &mut ReplySink<'_>,
     ) -> Result<(), Failure> {
         if entry.index != self.applied.next() {
             return Err(Failure(format!("entry {} does not follow entry {}", entry.index, self.applied)));
@@ -200,17 +202,17 @@ impl<S: StateMachine> Applier<S> {
                 self.have_members_changed = true;
                 // The new version may be the first whose state machine wants the members.
                 if !self.control.labels.is_empty() {
-                    self.pass_members(at, execute).map_err(|failure| apply_failure(at, &failure.0))?;
+                    self.pass_members(at, transaction).map_err(|failure| apply_failure(at, &failure.0))?;
                 }
             }
-            EntryKind::Sessions => self.apply_sessions(entry, execute, reply)?,
+            EntryKind::Sessions => self.apply_sessions(entry, transaction, replies)?,
             EntryKind::Membership => {
                 self.membership =
                     Membership::decode(&entry.body).map_err(|error| Failure(error.to_string()))?;
-                self.pass_members(at, execute).map_err(|failure| apply_failure(at, &failure.0))?;
+                self.pass_members(at, transaction).map_err(|failure| apply_failure(at, &failure.0))?;
             }
             _ if self.is_persisted(entry.index) => {}
-            EntryKind::Commands => self.apply_commands(entry, execute, reply)?,
+            EntryKind::Commands => self.apply_commands(entry, transaction, replies)?,
             EntryKind::Digest => self.divergence.record_report(entry, &self.membership)?,
             EntryKind::Noop => {}
         }
@@ -251,22 +253,12 @@ impl<S: StateMachine> Applier<S> {
     fn apply_commands(
         &mut self,
         entry: &Entry,
-        execute: &mut Option<Execute<'_, S>>,
-        mut reply: impl FnMut(Reply<S::Response>),
+        transaction: &mut OpenTransaction<'_>,
+        replies: &mut ReplySink<'_>,
     ) -> Result<(), Failure> {
         let current = Cell::new(self.context_at(entry, 0));
-        let commands = (0..).zip(entry.commands()).map(|(offset, command)| {
-            let at = ApplyContext { offset, ..current.get() };
-            current.set(at);
-            let command = command.map_err(|error| Failure(error.to_string()))?;
-            Ok((at, decode_command(command)?))
-        });
-        let mut responded = 0;
-        let applied = self.execute_all(commands, execute, |response| {
-            responded += 1;
-            reply(Reply::Answer(response));
-        });
-        applied.map_err(|failure| apply_failure(current.get(), &failure.0))?;
+        let applied = self.executor(transaction).execute_entry(entry, &current, replies);
+        let responded = applied.map_err(|failure| apply_failure(current.get(), &failure.0))?;
         if responded == entry.count {
             return Ok(());
         }
@@ -277,14 +269,14 @@ impl<S: StateMachine> Applier<S> {
     fn apply_sessions(
         &mut self,
         entry: &Entry,
-        execute: &mut Option<Execute<'_, S>>,
-        mut reply: impl FnMut(Reply<S::Response>),
+        transaction: &mut OpenTransaction<'_>,
+        replies: &mut ReplySink<'_>,
     ) -> Result<(), Failure> {
         for (offset, command) in (0..).zip(entry.commands()) {
             let at = self.context_at(entry, offset);
             let command = command.map_err(|error| apply_failure(at, &error.to_string()))?;
-            let response = self.apply_in_session(entry, at, command, execute);
-            reply(Reply::Session(response.map_err(|failure| apply_failure(at, &failure.0))?));
+            let response = self.apply_in_session(entry, at, command, transaction);
+            replies.send(Reply::Session(response.map_err(|failure| apply_failure(at, &failure.0))?));
         }
         Ok(())
     }
@@ -293,33 +285,12 @@ impl<S: StateMachine> Applier<S> {
         ApplyContext { index: entry.index, offset, time: self.time }
     }
 
-    /// Passes commands to the open transaction of a state on disk, or else to the state machine.
-    fn execute_all(
-        &mut self,
-        mut commands: impl Iterator<Item = Result<(ApplyContext, S::Command), Failure>>,
-        execute: &mut Option<Execute<'_, S>>,
-        mut reply: impl FnMut(S::Response),
-    ) -> Result<(), Failure> {
-        catch_panic(|| match execute {
-            Some(execute) => commands.try_for_each(|command| {
-                command.and_then(|(at, command)| execute(at, command)).map(&mut reply)
-            }),
-            None => self.machine.apply_batch(commands, reply),
-        })
-    }
-
-    /// Applies a single command, and returns its response.
-    fn execute(
-        &mut self,
-        at: ApplyContext,
-        command: S::Command,
-        execute: &mut Option<Execute<'_, S>>,
-    ) -> Result<S::Response, Failure> {
-        let mut only_response = None;
-        self.execute_all(std::iter::once(Ok((at, command))), execute, |response| {
-            only_response = Some(response);
-        })?;
-        only_response.ok_or_else(|| Failure("the state machine returned no response".to_owned()))
+    /// Returns the open transaction of a state on disk, or else the state machine.
+    fn executor<'a>(&'a mut self, transaction: &'a mut OpenTransaction<'_>) -> &'a mut dyn Executor {
+        match transaction {
+            Some(transaction) => *transaction,
+            None => &mut self.machine,
+        }
     }
 
     /// Applies a session request. A command is applied once, and every retry gets the same response.
@@ -328,7 +299,7 @@ impl<S: StateMachine> Applier<S> {
         entry: &Entry,
         at: ApplyContext,
         mut command: Bytes,
-        execute: &mut Option<Execute<'_, S>>,
+        transaction: &mut OpenTransaction<'_>,
     ) -> Result<Result<SessionAnswer, Error>, Failure> {
         let op = SessionOp::decode(&mut command).map_err(|error| Failure(error.to_string()))?;
         let (session, sequence, acknowledged) = match op {
@@ -345,7 +316,7 @@ impl<S: StateMachine> Applier<S> {
                     && self.version.has_cluster_ids()
                     && let Some(announcement) = Announcement::decode(command)
                 {
-                    self.apply_announcement(at, entry.proposal.node, announcement, execute)?;
+                    self.apply_announcement(at, entry.proposal.node, announcement, transaction)?;
                 }
                 self.sessions.close(session, at.time);
                 return Ok(Ok(SessionAnswer::Closed));
@@ -353,7 +324,7 @@ impl<S: StateMachine> Applier<S> {
             SessionOp::Command { session, sequence, acknowledged } => (session, sequence, acknowledged),
         };
         let lookup = if session == TIMER_SESSION {
-            if self.fire_timer(at, Index(sequence), LogTime(acknowledged), command.clone(), execute)? {
+            if self.fire_timer(at, Index(sequence), LogTime(acknowledged), command.clone(), transaction)? {
                 return Ok(Ok(SessionAnswer::CarriedOut));
             }
             Lookup::Unknown
@@ -369,8 +340,7 @@ impl<S: StateMachine> Applier<S> {
         }
         Ok(match lookup {
             Lookup::New => {
-                let response = self.execute(at, catch_panic(|| decode_command(command))?, execute)?;
-                let bytes = responses::encode(&response, at);
+                let bytes = self.executor(transaction).execute_in_session(at, command)?;
                 if !mutated("node/answers-not-remembered") {
                     self.sessions.cache_response(session, sequence, bytes.clone());
                 }
@@ -384,20 +354,22 @@ impl<S: StateMachine> Applier<S> {
         })
     }
 
-    /// Takes a snapshot of the current state.
-    ///
-    /// # Errors
-    /// [`Failure`] if the state machine panics, or is ahead of the entries that were replayed since startup.
-    pub fn snapshot(&self) -> Result<PointInTime<S::Snapshot>, Failure> {
+    /// Takes a snapshot like [`Applier::snapshot`].
+    pub fn snapshot(&self) -> Result<PointInTime<AnySnapshot>, Failure> {
+        let version = self.snapshot_version()?;
+        let state = catch_panic(|| Ok(self.machine.snapshot_at(version)))?;
+        Ok(self.snapshot_of(state))
+    }
+
+    /// Returns the state machine version for a snapshot. Fails if no snapshot can be taken yet.
+    fn snapshot_version(&self) -> Result<u32, Failure> {
         if self.is_ahead() {
             return Err(Failure("the state machine is ahead of the entries replayed so far".to_owned()));
         }
-        catch_panic(|| Ok(self.machine.snapshot_at(self.version.machine)))
-            .map(|state| self.snapshot_of(state))
+        Ok(self.version.machine)
     }
 
     /// Takes a snapshot that has `state` in place of the state machine's data.
-    #[doc(hidden)]
     pub fn snapshot_of<T>(&self, state: T) -> PointInTime<T> {
         let mut mark = SnapshotMark {
             index: self.applied,
@@ -408,14 +380,11 @@ impl<S: StateMachine> Applier<S> {
             mark.index = mark.index.prev();
         }
         let header = self.snapshot_header();
-        let verifier = verification::Verifier::of::<S>(self.version.machine);
+        let verifier = Verifier::new(self.machine.proofreader(), self.version.machine);
         PointInTime { mark, header, sessions: self.sessions.snapshot(), state, verifier }
     }
 
-    /// Restores a snapshot. A persistent state machine that has already reached the snapshot's index keeps its state.
-    ///
-    /// # Errors
-    /// [`Failure`] if the bytes are not a snapshot of this state machine.
+    /// Restores a snapshot like [`Applier::restore`].
     pub fn restore(&mut self, mark: SnapshotMark, from: &mut dyn Read) -> Result<(), Failure> {
         let members = &mark.membership;
         let has_stores = members.members().any(|member| members.store(member).is_some());
@@ -512,17 +481,12 @@ const NEEDS_THREAD: &str =
 
 /// Runs code of the state machine, and converts a panic into a [`Failure`].
 pub fn catch_panic<T>(work: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
-    let panicked = |message: String| {
-        let remedy = if message.contains(TOKIO_BLOCKING_PANIC) { NEEDS_THREAD } else { "" };
-        Err(Failure(format!("the state machine panicked: {message}{remedy}")))
-    };
-    caught(work).unwrap_or_else(panicked)
+    caught(work).unwrap_or_else(|message| Err(panic_failure(&message)))
 }
 
-/// Decodes a command from the log.
-fn decode_command<C: Payload>(command: Bytes) -> Result<C, Failure> {
-    let problem = "its bytes are no command of this state machine, so another version of it wrote them";
-    C::decode(command).map_err(|error| Failure(format!("{problem} ({error})")))
+fn panic_failure(message: &str) -> Failure {
+    let remedy = if message.contains(TOKIO_BLOCKING_PANIC) { NEEDS_THREAD } else { "" };
+    Failure(format!("the state machine panicked: {message}{remedy}"))
 }
 
 fn apply_failure(at: ApplyContext, cause: &str) -> Failure {

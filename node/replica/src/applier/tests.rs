@@ -4,7 +4,7 @@ mod upgrades;
 mod verification;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{Commands, NodeId, ProposalId, SerdeSnapshot, SessionId, snapshot_with_serde};
+use consensus_api::{Commands, NodeId, Payload, ProposalId, SerdeSnapshot, SessionId, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 
 use super::*;

@@ -4,7 +4,7 @@ use std::io::{self, Read, Write};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::{mem, thread};
 
-use consensus_api::{Failure, Snapshot, StateMachine};
+use consensus_api::{Failure, Snapshot};
 use tracing::Span;
 
 use crate::applier::catch_panic;
@@ -17,19 +17,22 @@ const CHUNKS_MAX: usize = 4;
 /// Size in bytes up to which every snapshot is verified. A larger snapshot would need too much memory beside the live state.
 pub(crate) const VERIFY_BYTES_MAX: usize = 8 << 20;
 
+/// The function [`StateMachine::proofread`](consensus_api::StateMachine::proofread).
+pub(crate) type Proofread = fn(u32, &mut dyn Read) -> Result<(), Failure>;
+
 /// Verifies that a state machine can restore the snapshot that it writes.
 #[derive(Clone, Copy)]
 pub(crate) struct Verifier {
-    pub(super) read: fn(u32, &mut dyn Read) -> Result<(), Failure>,
+    pub(super) read: Proofread,
     pub(super) version: u32,
     /// Whether snapshots above [`VERIFY_BYTES_MAX`] are verified too.
     pub(super) any_size: bool,
 }
 
 impl Verifier {
-    /// Returns a verifier for snapshots of `S` in the format of `version`.
-    pub(crate) fn of<S: StateMachine>(version: u32) -> Self {
-        Self { read: S::proofread, version, any_size: false }
+    /// Returns a verifier for snapshots in the format of `version`.
+    pub(crate) const fn new(read: Proofread, version: u32) -> Self {
+        Self { read, version, any_size: false }
     }
 
     /// Writes `state`, and fails if it cannot be read back. Needs no thread unless `any_size` is set, so simulations can use it.

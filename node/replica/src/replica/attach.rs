@@ -2,7 +2,7 @@
 
 use consensus_api::{Engine, Failure, Index, StartError, StateMachine};
 
-use crate::applier::Applier;
+use crate::applier::{AnyApplier, Applier};
 use crate::origin::initial_state::InitialState;
 use crate::replica::Replica;
 use crate::replica::members::joining::initial_state_error;
@@ -17,6 +17,16 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub fn attach<S: StateMachine>(
         &mut self,
         applier: &mut Applier<S>,
+        keeps_snapshots: bool,
+    ) -> Result<(), StartError> {
+        self.attach_erased(applier.erased_mut(), keeps_snapshots)
+    }
+
+    /// Connects this replica with an applier like [`attach`](Self::attach).
+    #[doc(hidden)]
+    pub fn attach_erased(
+        &mut self,
+        applier: &mut AnyApplier,
         keeps_snapshots: bool,
     ) -> Result<(), StartError> {
         let node = self.identity().node;

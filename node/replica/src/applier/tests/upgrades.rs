@@ -113,7 +113,7 @@ impl StateMachine for RejectsSeven {
     }
 
     fn proofread(version: u32, from: &mut dyn Read) -> Result<(), Failure> {
-        Self::default().restore_at(version, from)
+        StateMachine::restore_at(&mut Self::default(), version, from)
     }
 }
 

@@ -1,0 +1,187 @@
+//! [`launch`]: recovers a node's log and state, and starts its driver.
+//!
+//! Nothing here knows the types of the state machine, the log or the transport. So a service does
+//! not compile the replica and the driver again.
+
+use std::any::Any;
+use std::sync::Arc;
+
+use consensus_api::{
+    Clock, ClusterName, Engine, Identity, Incarnation, LogStorage, LogSummary, Membership, NodeId, Recovered,
+    SnapshotStorage, StartError, StoreId, Transport,
+};
+use replica::{NodeConfig, Replica, ReplicaSetup};
+use tokio::runtime::Handle;
+
+use crate::any_log::AnyLog;
+use crate::handle::shared::{NodeShared, ServiceType};
+use crate::host::group_setup::GroupSetup;
+use crate::start::assembly::Parts;
+use crate::start::builder::{check_members, check_persisted_index, random_u64};
+use crate::start::damaged_snapshot::DamagedSnapshot;
+use crate::start::initial_state::{recover_applier, save_initial_state};
+use crate::start::machine::StartingMachine;
+use crate::system_clock::SystemClock;
+use crate::worker::fallback_runtime::FallbackRuntime;
+use crate::worker::placement::Placement;
+
+/// The settings of a [`Builder`](crate::Builder) that do not depend on its type parameters.
+pub(super) struct Settings {
+    pub(super) cluster: String,
+    pub(super) node: NodeId,
+    pub(super) members: Vec<NodeId>,
+    pub(super) clock: Option<Arc<dyn Clock>>,
+    pub(super) config: NodeConfig,
+    /// The options of the engine that was selected when they were set.
+    pub(super) engine_options: Option<Box<dyn Any + Send>>,
+    /// Whether the node waits to be added instead of bootstrapping a cluster.
+    pub(super) joins: bool,
+    /// Whether snapshots of any size are verified.
+    pub(super) verifies_snapshots: bool,
+    /// Whether the engine was selected by default, and not by the program.
+    pub(super) by_default: bool,
+    /// Set for a group of a host.
+    pub(super) group_setup: Option<GroupSetup>,
+}
+
+impl Settings {
+    pub(super) fn new(cluster: String, node: NodeId, members: Vec<NodeId>) -> Self {
+        Self {
+            cluster,
+            node,
+            members,
+            clock: None,
+            config: NodeConfig::default(),
+            engine_options: None,
+            joins: false,
+            verifies_snapshots: cfg!(debug_assertions),
+            by_default: false,
+            group_setup: None,
+        }
+    }
+}
+
+/// The parts that a service has passed to the builder, without their types.
+pub(super) struct ErasedParts {
+    pub(super) machine: Box<dyn StartingMachine>,
+    pub(super) service: ServiceType,
+    pub(super) placement: Placement,
+    pub(super) storage: AnyLog,
+    pub(super) transport: Box<dyn Transport>,
+}
+
+/// Makes a crate compile the replica and the driver for an engine, if a public static holds it.
+/// The crates that depend on that crate reuse this code, instead of compiling it again.
+#[derive(Debug)]
+pub struct CompiledEngine {
+    _launch: fn(Settings, ErasedParts) -> Result<NodeShared, StartError>,
+}
+
+impl CompiledEngine {
+    /// Returns the compiled node for the engine `E`.
+    pub const fn of<E: Engine>() -> Self {
+        Self { _launch: launch::<E> }
+    }
+}
+
+/// Recovers the log and the snapshot, and starts the node on the engine `E`.
+// In an optimised build, rustc shares a generic function between crates only with this attribute.
+#[inline(never)]
+pub(super) fn launch<E: Engine>(settings: Settings, parts: ErasedParts) -> Result<NodeShared, StartError> {
+    let Settings { cluster, node, members, clock, mut config, engine_options, .. } = settings;
+    let Settings { joins, verifies_snapshots, by_default, group_setup, .. } = settings;
+    let ErasedParts { machine, service, placement, mut storage, mut transport } = parts;
+    let engine = engine_options.and_then(|options| options.downcast::<E::Options>().ok());
+    let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
+    config.check_with_transport(transport.frame_bytes_max())?;
+    let initial_members = if joins { Membership::default() } else { check_members(node, &members)? };
+    let cluster = ClusterName::new(&cluster).ok_or(StartError::ClusterName { name: cluster })?;
+    let (cluster, initial_members) =
+        group_setup.iter().fold((cluster, initial_members), |cluster, setup| setup.interned.cluster(cluster));
+    let simulated = group_setup.as_ref().and_then(|group_setup| group_setup.simulation_seed);
+    let (incarnation, seed) =
+        (Incarnation(simulated.map_or_else(random_u64, Ok)?), config.seed.map_or_else(random_u64, Ok)?);
+    let clock: Arc<dyn Clock> = clock.unwrap_or_else(|| Arc::new(SystemClock::new()));
+    let mut identity = Identity { cluster, node, engine: E::NAME, store: StoreId::default(), incarnation };
+    // All further log lines name the node, including those of the threads and tasks that start in this span.
+    let group = group_setup.as_ref().map(|group_setup| group_setup.registration.transport.group.0);
+    let span = tracing::info_span!(parent: None, "node", id = node.0, cluster = %identity.cluster, group);
+    let _guard = span.entered();
+    let recovered = attach_log(&mut storage, &identity, &initial_members, group_setup.as_ref(), by_default)?;
+    identity.store = recovered.store;
+
+    let snapshots: Arc<dyn SnapshotStorage> = storage.snapshots().into();
+    if !snapshots.is_available() {
+        config.snapshot_every_bytes = 0;
+    }
+    let first_members = recovered.outline.snapshot.as_ref().map_or(&initial_members, |mark| &mark.membership);
+    let fallback = FallbackRuntime::at_start(&runtime);
+    let damaged = DamagedSnapshot::find(&storage, &*snapshots, &recovered, node, &fallback)?;
+    let (mut applier, snapshot, snapshot_bytes) = match &damaged {
+        Some(damaged) => damaged.open_applier(machine, first_members)?,
+        None => recover_applier(machine, first_members, &*snapshots, node, &fallback)?,
+    };
+    applier.compare_every(config.compare_every_entries);
+    if applier.persisted_index().is_some() {
+        config.apply_ahead_bytes_max = 0;
+    }
+    let start = ReplicaSetup {
+        identity: identity.clone(),
+        initial_members,
+        snapshot,
+        now: clock.now(),
+        seed,
+        config: config.clone(),
+        is_hosted: group.is_some_and(|group| group != 0),
+        engine: engine.map_or_else(E::Options::default, |options| *options),
+    };
+    let mut replica = Replica::<E, _, _>::new(start, recovered)?;
+    check_persisted_index(node, applier.persisted_index(), replica.standing().last)?;
+    damaged.map_or(Ok(()), |damaged| damaged.replace(&mut replica, &applier))?;
+    replica.set_snapshot_bytes(snapshot_bytes);
+    replica.attach_erased(&mut applier, snapshots.is_available())?;
+    save_initial_state(&mut replica, &mut applier, &*snapshots, &fallback)?;
+    transport.attach(&identity)?;
+    replica.advertise(transport.advertised_address());
+    // A host may have connected before this replica starts, and sends it no event for those connections.
+    replica.connections_changed(clock.now(), &transport.peers());
+    let parts = Parts {
+        replica,
+        applier,
+        snapshots,
+        storage,
+        transport,
+        clock,
+        config,
+        placement,
+        verifies_snapshots,
+    };
+    parts.start(service, group_setup, &runtime)
+}
+
+/// Recovers or creates the log. `by_default` says that the program named no engine.
+fn attach_log(
+    storage: &mut AnyLog,
+    identity: &Identity,
+    initial_members: &Membership,
+    group_setup: Option<&GroupSetup>,
+    by_default: bool,
+) -> Result<Recovered, StartError> {
+    let mut recovered = storage.attach(identity)?;
+    let is_only_member = initial_members.voters().len() == 1;
+    recovered.is_substitute |= is_only_member && group_setup.is_some_and(GroupSetup::is_substitute);
+    if group_setup.is_some_and(|setup| setup.registration.transport.is_detached) {
+        // An engine limits the watermark to the entries before the first gap.
+        recovered.outline.watermark = recovered.outline.last();
+    }
+    if by_default && recovered.outline == LogSummary::default() {
+        tracing::info!(
+            "no engine was named, so this new log is one of {}: {NAME_AN_ENGINE}",
+            identity.engine
+        );
+    }
+    Ok(recovered)
+}
+
+const NAME_AN_ENGINE: &str = "which engine that is depends on the features that the program and all its dependencies enable; select the \
+                        engine explicitly, the same on all members";

@@ -1,0 +1,40 @@
+//! [`StartingMachine`]: the state machine of a starting node, without its type.
+
+use consensus_api::{Failure, Membership, StateMachine};
+use replica::{AnyApplier, Applier};
+
+/// A state machine of any type that has no applier yet.
+pub(super) trait StartingMachine: Send {
+    /// Calls [`Applier::open`].
+    fn open(self: Box<Self>, members: Membership) -> Result<Box<dyn OpenedMachine>, Failure>;
+}
+
+/// An applier that can give its state machine back. A deferred replay needs that, because the node
+/// then opens the state machine again.
+pub(super) trait OpenedMachine {
+    fn applier(&mut self) -> &mut AnyApplier;
+
+    fn into_applier(self: Box<Self>) -> Box<AnyApplier>;
+
+    fn close(self: Box<Self>) -> Box<dyn StartingMachine>;
+}
+
+impl<S: StateMachine> StartingMachine for S {
+    fn open(self: Box<Self>, members: Membership) -> Result<Box<dyn OpenedMachine>, Failure> {
+        Ok(Box::new(Applier::open(*self, members)?))
+    }
+}
+
+impl<S: StateMachine> OpenedMachine for Applier<S> {
+    fn applier(&mut self) -> &mut AnyApplier {
+        self.erased_mut()
+    }
+
+    fn into_applier(self: Box<Self>) -> Box<AnyApplier> {
+        self.into_erased()
+    }
+
+    fn close(self: Box<Self>) -> Box<dyn StartingMachine> {
+        Box::new(self.into_machine())
+    }
+}
