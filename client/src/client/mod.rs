@@ -23,6 +23,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use consensus_api::{Error, GroupId, Index, NodeId, Payload, Queryable, SessionOp};
+use futures::future::BoxFuture;
 use node::{ReadLevel, SessionAnswer};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
@@ -133,7 +134,7 @@ impl<S: Queryable> Client<S> {
     /// [`Error`] states whether the command may have been applied. [`Error::OutcomeUnknown`] means that no member reported the outcome within
     /// the [request timeout](ClientConfig::request_timeout). [`Error::Stopped`] states why no member was reached ([`Error::is_unreachable`]).
     pub async fn execute(&self, command: &S::Command) -> Result<S::Response, Error> {
-        let (index, response) = self.shared.execute(encode(command)?).await?;
+        let (index, response) = self.shared.execute_boxed(encode(command)?).await?;
         self.shared.written.fetch_max(index.0, Ordering::Relaxed);
         S::Response::decode(response).map_err(|error| undecodable(&error, RESPONSE_UNDECODABLE))
     }
@@ -151,7 +152,7 @@ impl<S: Queryable> Client<S> {
     /// # Errors
     /// The errors of [`query`](Self::query).
     pub async fn query_at(&self, level: ReadLevel, query: &S::Query) -> Result<S::Answer, Error> {
-        let response = self.shared.query(level, encode(query)?).await?;
+        let response = self.shared.query_boxed(level, encode(query)?).await?;
         let reason = "its response does not decode; client and members differ in their types";
         S::Answer::decode(response).map_err(|error| undecodable(&error, reason))
     }
@@ -173,11 +174,29 @@ impl<S: Queryable> Client<S> {
     /// # Errors
     /// [`Error`] when no member accepted the request; the session then expires.
     pub async fn close(&self) -> Result<(), Error> {
-        let mut attempts = self.shared.attempts();
-        let session = self.shared.current_session(&attempts).await?.take();
-        let Some(session) = session else { return Ok(()) };
-        let op = SessionOp::Close { session: session.id };
-        self.shared.session_request(op, &mut attempts).await.map(drop)
+        self.shared.close_boxed().await
+    }
+}
+
+/// The entry points of [`Client`]. An `async fn` is compiled in the crate that awaits it, so these
+/// functions box their futures, which compiles them here.
+impl Shared {
+    fn execute_boxed(&self, command: Bytes) -> BoxFuture<'_, Result<(Index, Bytes), Error>> {
+        Box::pin(self.execute(command))
+    }
+
+    fn query_boxed(&self, level: ReadLevel, query: Bytes) -> BoxFuture<'_, Result<Bytes, Error>> {
+        Box::pin(self.query(level, query))
+    }
+
+    fn close_boxed(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async {
+            let mut attempts = self.attempts();
+            let session = self.current_session(&attempts).await?.take();
+            let Some(session) = session else { return Ok(()) };
+            let op = SessionOp::Close { session: session.id };
+            self.session_request(op, &mut attempts).await.map(drop)
+        })
     }
 }
 

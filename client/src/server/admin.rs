@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::{Error, GroupId, PeerConnection, Queryable, StateMachine};
+use consensus_api::{Error, GroupId, PeerConnection};
 use futures::future::join;
-use node::{Host, Node, Status};
+use node::{AnyNode, Host, ReadLevel, Status};
 use tokio::io::{AsyncReadExt, DuplexStream, duplex};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
@@ -42,7 +42,7 @@ impl<D, E> AnyHost for Host<D, E> {
 }
 
 /// Returns the node's status with its peer connections. For a group the host owns the connections, and operators need them before a removal.
-fn status_with_connections<S: StateMachine, D>(node: &Node<S, D>, host: Option<&dyn AnyHost>) -> Status {
+fn status_with_connections(node: &AnyNode, host: Option<&dyn AnyHost>) -> Status {
     let mut status = node.status();
     if let Some(host) = host.filter(|_| status.connections.is_empty()) {
         status.connections = host.connections();
@@ -52,17 +52,14 @@ fn status_with_connections<S: StateMachine, D>(node: &Node<S, D>, host: Option<&
 }
 
 /// Returns the node's explanation of a missing leader, if `reply` is that error.
-pub(crate) fn no_leader_reason<S: StateMachine, D, T>(
-    node: &Node<S, D>,
-    reply: &Result<T, Error>,
-) -> Option<String> {
+pub(crate) fn no_leader_reason<T>(node: &AnyNode, reply: &Result<T, Error>) -> Option<String> {
     matches!(reply, Err(Error::NoLeader { removed: None, .. })).then(|| node.status().why_no_leader())?
 }
 
 /// Executes an admin call on `node`, which forwards to the leader if necessary. Returns the encoded result.
-pub(crate) async fn execute_admin_call<S: StateMachine, D>(
+pub(crate) async fn execute_admin_call(
     call: AdminCall,
-    node: &Node<S, D>,
+    node: &AnyNode,
     host: Option<&dyn AnyHost>,
 ) -> Result<Bytes, Error> {
     match call {
@@ -89,14 +86,14 @@ pub(crate) async fn execute_admin_call<S: StateMachine, D>(
         AdminCall::SetAddress { node: other, address } => node.set_address(other, address).await,
         AdminCall::TransferLeadership { to } => node.transfer_leadership(to).await,
         AdminCall::NoopWrite { padding } => node.propose_noop(padding).await,
-        AdminCall::NoopRead => node.read(|_| ()).await,
+        AdminCall::NoopRead => node.read_erased(ReadLevel::Linearizable, |_| ()).await,
     }
     .map(|()| Bytes::new())
 }
 
 /// Streams a backup of `node` in chunks. The reply that follows the chunks reports whether the backup is complete.
-pub(crate) async fn send_backup<S: Queryable, D>(
-    node: &Node<S, D>,
+pub(crate) async fn send_backup(
+    node: &AnyNode,
     is_local: bool,
     number: u64,
     replies: &mpsc::Sender<Outgoing>,

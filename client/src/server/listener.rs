@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use consensus_api::health::Findings;
 use consensus_api::{ClusterName, Error, GroupId, NodeId, Queryable, StateMachine};
 use credentials::{ByteStream, Incoming, Socket};
-use node::{Host, Node};
+use node::{AnyNode, Host, Node};
 use tokio::net::{TcpListener, ToSocketAddrs};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -30,8 +30,8 @@ use crate::server::config::ClientListenerConfig;
 use crate::server::connection::{Limits, Service, outgoing};
 use crate::server::extension::{Extension, ExtensionService};
 use crate::server::handshake::{FULL, server_handshake};
-use crate::server::managed_groups::{AnyManagedGroups, ManagedGroups};
-use crate::server::service::{GroupService, ServedGroup};
+use crate::server::managed_groups::ManagedGroups;
+use crate::server::service::{GroupService, QueryFn, query_fn};
 
 /// The server for the clients of a node, or of all groups of a host. Serves requests until it is dropped.
 ///
@@ -53,8 +53,8 @@ struct Shared {
     /// Number of admitted connections.
     clients: Arc<AtomicUsize>,
     limits: Arc<Limits>,
-    served: Mutex<BTreeMap<GroupId, Arc<dyn ServedGroup>>>,
-    managed: Mutex<Vec<Arc<dyn AnyManagedGroups>>>,
+    served: Mutex<BTreeMap<GroupId, Arc<GroupService>>>,
+    managed: Mutex<Vec<Arc<ManagedGroups>>>,
     extensions: Mutex<BTreeMap<&'static str, Arc<dyn Service>>>,
     /// `None` if the listener was opened on a node.
     host: Option<Arc<dyn AnyHost>>,
@@ -110,10 +110,19 @@ impl ClientListenerConfig {
         node: Node<S, D>,
         access: ClientAccess,
     ) -> io::Result<ClientListener> {
-        let incoming = incoming.into();
+        self.serve_node(incoming.into(), &node.erased(), query_fn(node.of_any_engine()), access)
+    }
+
+    fn serve_node(
+        self,
+        incoming: Incoming,
+        node: &AnyNode,
+        query: QueryFn,
+        access: ClientAccess,
+    ) -> io::Result<ClientListener> {
         let shared =
             Shared::new(node.cluster().clone(), node.id(), incoming.local_addr(), self, access, None)?;
-        shared.serve_group(node.clone());
+        shared.serve_group(node.clone(), query);
         let accepting = shared.listen(incoming);
         let accepting = runtime()?.spawn(node.supervise("its client listener", accepting));
         Ok(ClientListener { address: shared.address, shared, accepting })
@@ -168,7 +177,7 @@ impl ClientListener {
                 format!("to clients the number {NO_GROUP} means no group; give this group another number");
             return Err(Error::Refused { reason });
         }
-        self.shared.serve_group(node);
+        self.shared.serve_group(node.erased(), query_fn(node.of_any_engine()));
         Ok(())
     }
 
@@ -189,7 +198,8 @@ impl ClientListener {
         find: impl Fn(GroupId) -> Option<Node<S, D>> + Send + Sync + 'static,
     ) {
         let Shared { host, access, managed, .. } = &*self.shared;
-        let groups = ManagedGroups { find: Box::new(find), host: host.clone(), access: access.clone() };
+        let find = Box::new(move |group| Some(find(group)?.erased()));
+        let groups = ManagedGroups { find, host: host.clone(), access: access.clone() };
         lock(managed).push(Arc::new(groups));
     }
 
@@ -277,11 +287,12 @@ impl Shared {
         }
     }
 
-    fn serve_group<S: Queryable, D: 'static>(&self, node: Node<S, D>) {
+    fn serve_group(&self, node: AnyNode, query: QueryFn) {
         let (group, service) = (
             node.group(),
             Arc::new(GroupService::new(
                 node,
+                query,
                 self.host.clone(),
                 self.limits.clone(),
                 self.access.clone(),
@@ -311,7 +322,7 @@ impl Shared {
         served.or_else(|| self.managed().into_iter().find_map(|groups| groups.service(group)))
     }
 
-    fn managed(&self) -> Vec<Arc<dyn AnyManagedGroups>> {
+    fn managed(&self) -> Vec<Arc<ManagedGroups>> {
         lock(&self.managed).clone()
     }
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use consensus_api::{Error, GroupId, Membership, StateMachine};
-use node::{Node, Status};
+use consensus_api::{Error, GroupId, Membership};
+use node::{AnyNode, Status};
 
 use crate::protocol::admin_call::AdminCall;
 use crate::protocol::message::Reply;
@@ -14,30 +14,24 @@ use crate::server::admin::{AnyHost, execute_admin_call, no_leader_reason};
 use crate::server::connection::{Caller, Handled, Handler, Service};
 
 /// A function that returns the current node of a group.
-type Find<S, D> = Box<dyn Fn(GroupId) -> Option<Node<S, D>> + Send + Sync>;
+type Find = Box<dyn Fn(GroupId) -> Option<AnyNode> + Send + Sync>;
 
 /// The groups of one call of [`add_managed_groups`](crate::ClientListener::add_managed_groups).
-pub(crate) struct ManagedGroups<S: StateMachine, D> {
-    pub(crate) find: Find<S, D>,
+pub(crate) struct ManagedGroups {
+    pub(crate) find: Find,
     /// `None` if the listener was opened on a node.
     pub(crate) host: Option<Arc<dyn AnyHost>>,
     pub(crate) access: Arc<ClientAccess>,
 }
 
-/// A type-erased [`ManagedGroups`].
-pub(crate) trait AnyManagedGroups: Send + Sync {
-    fn status(&self, group: GroupId) -> Option<Status>;
-
-    /// Returns the service for a connection to `group`, if the group has a node now.
-    fn service(self: Arc<Self>, group: GroupId) -> Option<Arc<dyn Service>>;
-}
-
-impl<S: StateMachine, D: 'static> AnyManagedGroups for ManagedGroups<S, D> {
-    fn status(&self, group: GroupId) -> Option<Status> {
+impl ManagedGroups {
+    /// Returns the status of `group`, if this host runs it.
+    pub(crate) fn status(&self, group: GroupId) -> Option<Status> {
         (self.find)(group).map(|node| node.status())
     }
 
-    fn service(self: Arc<Self>, group: GroupId) -> Option<Arc<dyn Service>> {
+    /// Returns the service for connections to `group`, if this host runs it.
+    pub(crate) fn service(self: Arc<Self>, group: GroupId) -> Option<Arc<dyn Service>> {
         let frame_bytes_max =
             (self.find)(group)?.command_bytes_max().max(Membership::ADDRESS_BYTES_MAX) + OVERHEAD_BYTES;
         Some(Arc::new(ManagedGroup { groups: self, group, frame_bytes_max }))
@@ -45,15 +39,15 @@ impl<S: StateMachine, D: 'static> AnyManagedGroups for ManagedGroups<S, D> {
 }
 
 /// Serves a connection to a managed group. Each call looks up the node, because the extension may remove or replace the node.
-struct ManagedGroup<S: StateMachine, D> {
-    groups: Arc<ManagedGroups<S, D>>,
+struct ManagedGroup {
+    groups: Arc<ManagedGroups>,
     group: GroupId,
     frame_bytes_max: usize,
 }
 
-impl<S: StateMachine, D> ManagedGroup<S, D> {
+impl ManagedGroup {
     /// Authorizes a call. Returns the call and the node that executes it.
-    fn admit(&self, call: Call, granted: Permission) -> Result<(AdminCall, Node<S, D>), Error> {
+    fn admit(&self, call: Call, granted: Permission) -> Result<(AdminCall, AnyNode), Error> {
         let group = self.group;
         let call = match call {
             Call::Admin(call) if keeps_state_and_members(&call) => call,
@@ -72,7 +66,7 @@ impl<S: StateMachine, D> ManagedGroup<S, D> {
     }
 }
 
-impl<S: StateMachine, D: 'static> Handler for ManagedGroup<S, D> {
+impl Handler for ManagedGroup {
     fn frame_bytes_max(&self) -> usize {
         self.frame_bytes_max
     }

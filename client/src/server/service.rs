@@ -5,7 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consensus_api::health::Findings;
 use consensus_api::{Error, Membership, Queryable, SessionOp};
-use node::{HealthCheckGuard, Node, SessionAnswer, Status};
+use futures::future::BoxFuture;
+use node::{AnyNode, HealthCheckGuard, Node, ReadLevel, SessionAnswer, Status};
 use tokio::sync::watch;
 
 use crate::protocol::admin_call::AdminCall;
@@ -16,21 +17,31 @@ use crate::query::run_query;
 use crate::server::access::ClientAccess;
 use crate::server::admin::{AnyHost, execute_admin_call, no_leader_reason, send_backup};
 use crate::server::budget::{ResponseBudget, ResponsePermit};
-use crate::server::connection::{Caller, Handled, Handler, Limits, NOT_READ, Service, UNCOUNTED_BYTES_MAX};
+use crate::server::connection::{Caller, Handled, Handler, Limits, NOT_READ, UNCOUNTED_BYTES_MAX};
 
 const NAMES_NO_EXTENSION: &str = "the connection names a group; name the extension in the handshake";
 
-/// A type-erased [`GroupService`].
-pub(crate) trait ServedGroup: Service {
-    /// Closes all connections of this service.
-    fn close(&self);
+/// The encoded answer to a query, with its share of the budget for responses.
+type Answered = Result<(Bytes, Option<ResponsePermit>), Error>;
 
-    fn status(&self) -> Status;
+/// Runs an encoded query on a node. No other request needs the type of the state machine.
+pub(crate) type QueryFn =
+    Box<dyn Fn(ReadLevel, Bytes, ResponseBudget) -> BoxFuture<'static, Answered> + Send + Sync>;
+
+/// Returns the function that runs queries on `node`.
+pub(crate) fn query_fn<S: Queryable>(node: Node<S>) -> QueryFn {
+    Box::new(move |level, query, responses| {
+        let node = node.clone();
+        Box::pin(
+            async move { run_query(&node, level, query, move |answer| reserve(answer, &responses)).await },
+        )
+    })
 }
 
 /// Serves the client connections of a group from its local node.
-pub(crate) struct GroupService<S: Queryable, D> {
-    node: Node<S, D>,
+pub(crate) struct GroupService {
+    node: AnyNode,
+    query: QueryFn,
     /// `None` if the listener was opened on a node.
     host: Option<Arc<dyn AnyHost>>,
     limits: Arc<Limits>,
@@ -40,10 +51,11 @@ pub(crate) struct GroupService<S: Queryable, D> {
     _health_check: HealthCheckGuard,
 }
 
-impl<S: Queryable, D> GroupService<S, D> {
+impl GroupService {
     /// Creates the service. `report` adds the listener's address and certificates to the node's health checks.
     pub(crate) fn new(
-        node: Node<S, D>,
+        node: AnyNode,
+        query: QueryFn,
         host: Option<Arc<dyn AnyHost>>,
         limits: Arc<Limits>,
         access: Arc<ClientAccess>,
@@ -54,6 +66,7 @@ impl<S: Queryable, D> GroupService<S, D> {
         Self {
             _health_check: node.add_health_check(report),
             node,
+            query,
             host,
             limits,
             access,
@@ -61,19 +74,18 @@ impl<S: Queryable, D> GroupService<S, D> {
             is_closed,
         }
     }
-}
 
-impl<S: Queryable, D: 'static> ServedGroup for GroupService<S, D> {
-    fn close(&self) {
+    /// Closes the connections to this group.
+    pub(crate) fn close(&self) {
         self.is_closed.send_replace(true);
     }
 
-    fn status(&self) -> Status {
+    pub(crate) fn status(&self) -> Status {
         self.node.status()
     }
 }
 
-impl<S: Queryable, D: 'static> Handler for GroupService<S, D> {
+impl Handler for GroupService {
     fn frame_bytes_max(&self) -> usize {
         self.frame_bytes_max
     }
@@ -90,8 +102,8 @@ impl<S: Queryable, D: 'static> Handler for GroupService<S, D> {
 }
 
 /// Authorizes and executes a call. Returns the reply, and its share of the response budget if already reserved.
-async fn handle_call<S: Queryable, D>(
-    server: &GroupService<S, D>,
+async fn handle_call(
+    server: &GroupService,
     call: Call,
     Caller { number, permission, replies }: Caller<'_>,
 ) -> (CallResult, Option<ResponsePermit>) {
@@ -101,9 +113,7 @@ async fn handle_call<S: Queryable, D>(
             Err(Error::Refused { reason: server.access.denial(permission, required_permission) })
         }
         Call::Request(Request::Query { level, query }) => {
-            let responses = server.limits.responses.clone();
-            let result =
-                run_query(&server.node, level, query, move |response| reserve(response, &responses)).await;
+            let result = (server.query)(level, query, server.limits.responses.clone()).await;
             result.map(|(response, permit)| {
                 reserved = permit;
                 Reply::Query(response)
