@@ -3,17 +3,15 @@
 use std::sync::Arc;
 
 use consensus_api::{GroupId, NodeId};
-use node::Node;
 
+use crate::erased::Replica;
 use crate::error::Error;
 use crate::map::Map;
-use crate::partition::Partition;
 use crate::router::Router;
 use crate::rpc::procedure::Procedure;
-use crate::shard::Shard;
 use crate::timer::{sleep, unless};
 
-impl<S: Partition> Router<S> {
+impl Router {
     /// Runs the idempotent `attempt` with the newest map, and again after each temporary failure, until `request_deadline`.
     pub(crate) async fn retry<T, F: Future<Output = Result<T, Error>>>(
         &self,
@@ -34,7 +32,7 @@ impl<S: Partition> Router<S> {
 
     /// Executes `request` on the first host of `group` that can serve it, and returns that host with the response. The request may take up
     /// to `change_deadline`, as long as the host responds to probes.
-    pub(crate) async fn call_any_replica<P: Procedure<S> + Clone>(
+    pub(crate) async fn call_any_replica<P: Procedure + Clone>(
         &self,
         map: &Map,
         group: GroupId,
@@ -61,7 +59,7 @@ impl<S: Partition> Router<S> {
     }
 
     /// Returns this host's replica of `group`, if it knows a leader.
-    pub(crate) fn replica_with_leader(&self, group: GroupId) -> Result<Node<Shard<S>>, Error> {
+    pub(crate) fn replica_with_leader(&self, group: GroupId) -> Result<Replica, Error> {
         let replica = self.context.replica(group).filter(|replica| replica.known_leader().is_some());
         replica.ok_or_else(|| {
             Error::unavailable(format!("host {} has no leader of group {group}", self.context.id))

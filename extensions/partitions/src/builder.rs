@@ -2,42 +2,29 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::{Arc, RwLock};
+use std::sync::Arc;
 
-use consensus_api::{Engine, EngineName, NodeId, OptionError, StartError};
+use consensus_api::{Engine, GroupId, NodeId, OptionError, StartError};
 use node::{Choice, Host};
 use tokio::runtime::Handle;
 
 use crate::config::PartitionsConfig;
-use crate::context::HostContext;
-use crate::gossip::Gossip;
-use crate::handle::{Partitions, listener_factory};
-use crate::image::Exports;
+use crate::erased::partition_type;
+use crate::handle::Partitions;
 use crate::key::Key;
+use crate::launch::Launch;
 use crate::map::layout::{Layout, Scheme};
-use crate::map::machine::{LatestMap, MapMachine};
+use crate::map::machine::MapMachine;
 use crate::map::zones::Zones;
-use crate::map_manager::MapManager;
-use crate::map_replica::MapReplica;
+use crate::map_manager::StartMap;
 use crate::partition::Partition;
-use crate::planner::driver;
-use crate::reconciler::Reconciler;
-use crate::reconciler::readmission::report_lost_logs;
-use crate::replica_manager::{Configure, ReplicaManager};
-use crate::router::Router;
-use crate::rpc::Rpc;
-use crate::server::Server;
+use crate::replica_manager::{Configure, TypedShards};
 use crate::shard::Shard;
 use crate::shard::factory::Factory;
 use crate::statistics::Statistics;
-use crate::timer::unless;
 
-/// The host channel that carries the RPCs between routers.
-const CHANNEL: u32 = u32::MAX - 1;
 /// Default replication factor. Lowered if there are fewer hosts.
 const COPIES: usize = 3;
-/// The unsupported engine: without a leader, every replica would drive a split, and no replica could be added.
-const LEADERLESS: EngineName = EngineName("paxos");
 
 impl<S: Partition> Partitions<S> {
     /// Returns a builder for the partitions of this host. Each partition starts as `S::default()`. The partitions use the host's group 0,
@@ -171,57 +158,18 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
         let statistics = self.statistics(layout.as_ref())?;
         let Self { host, factory, zones, config, configure_map, configure_shard, .. } = self;
         factory.check()?;
-        let (id, clock, latest) = (host.id(), host.clock(), Arc::new(LatestMap::default()));
-        let rpc = Rpc::new(host.channel(CHANNEL)?, clock.clone(), config.probe_timeout, host.random()?);
-        let initial_hosts = layout.as_ref().map(|layout| layout.hosts.clone()).unwrap_or_default();
-        let mut map_manager = MapManager {
-            host: host.clone(),
-            configure: configure_map,
-            latest: latest.clone(),
+        let launch = Launch {
+            host: host.erased(),
+            config,
             layout,
             zones,
-            generation: 0,
-        };
-        let map_replica = map_manager.start_newest()?;
-        if map_replica.status().engine == LEADERLESS {
-            let problem = "has no leader, which splits and moves need; choose Raft or Multi-Paxos";
-            return Err(OptionError::new("engine", problem).into());
-        }
-        let (replicas, applied_epoch, signals, is_admitted, is_stopped) = Default::default();
-        let context = Arc::new(HostContext {
-            id,
-            clock,
-            config,
-            map_replica: RwLock::new(MapReplica::new(map_replica)),
-            latest,
-            rpc,
             statistics,
-            replicas,
-            applied_epoch,
-            signals,
-            is_admitted,
-            is_stopped,
+            partition_type: partition_type::<S>(),
             is_on_disk: factory.is_on_disk(),
-            exports: Exports::default(),
-        });
-        let router = Arc::new(Router::new(context.clone()));
-        let listener_factory = listener_factory(host.clone());
-        let gossip = Gossip::new(context.clone(), host.clone(), initial_hosts);
-        let replica_manager = ReplicaManager::new(context.clone(), host, factory, configure_shard);
-        let (server, reconciler) = (Server::new(router.clone()), Reconciler::new(router.clone()));
-        let manage_replicas = async move {
-            unless(map_manager.run(&context), replica_manager.run()).await;
-            context.stop();
+            start_map: start_map(host.clone(), configure_map),
+            shards: Box::new(TypedShards { host, factory, configure: configure_shard }),
         };
-        let tasks = vec![
-            runtime.spawn(server.run()),
-            runtime.spawn(manage_replicas),
-            runtime.spawn(async move { _ = gossip.run().await }),
-            runtime.spawn(async move { _ = reconciler.run().await }),
-            runtime.spawn(report_lost_logs(router.clone())),
-            runtime.spawn(driver::run(router.clone())),
-        ];
-        Ok(Partitions::new(router, listener_factory, tasks))
+        Ok(launch.start(&runtime)?.with_type())
     }
 
     /// Checks the zones of the initial hosts, and returns this host's statistics, which know these zones.
@@ -253,6 +201,18 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
         let layout = Layout { scheme, hosts: self.hosts.clone(), copies };
         layout.check().map(|()| Some(layout))
     }
+}
+
+fn start_map<D: 'static, E: Choice + 'static>(
+    host: Host<D, E>,
+    configure: Configure<MapMachine, D, E>,
+) -> StartMap {
+    Box::new(move |voters, machine, log| {
+        let builder = host.group(GroupId::ZERO, voters.iter().copied(), machine);
+        let builder = configure(builder).replacement_log(log);
+        let replica = if voters.contains(&host.id()) { builder.start() } else { builder.join().start() }?;
+        Ok(replica.of_any_engine())
+    })
 }
 
 impl<S, D, E> fmt::Debug for PartitionsBuilder<S, D, E> {

@@ -11,25 +11,26 @@ use futures::future::join_all;
 use node::Node;
 
 use crate::config::PartitionsConfig;
+use crate::erased::{PartitionType, Replica};
 use crate::error::Error;
 use crate::image::Exports;
 use crate::map::Map;
 use crate::map::change::Change;
 use crate::map::machine::{LatestMap, MapMachine};
 use crate::map_replica::MapReplica;
-use crate::partition::Partition;
+use crate::routed::Request;
 use crate::rpc::Rpc;
 use crate::rpc::message::Presence;
-use crate::shard::Shard;
-use crate::shard::request::{Reply, Request};
+use crate::shard::request::Reply;
 use crate::statistics::Statistics;
 use crate::timer::{Attempts, sleep_until, unless};
 
-pub(crate) type Replicas<S> = BTreeMap<GroupId, Node<Shard<S>>>;
+pub(crate) type Replicas = BTreeMap<GroupId, Replica>;
 
 /// The state that the tasks of one host's partitions share.
-pub(crate) struct HostContext<S: Partition> {
+pub(crate) struct HostContext {
     pub(crate) id: NodeId,
+    pub(crate) partition_type: &'static dyn PartitionType,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) config: PartitionsConfig,
     /// This host's replica of group 0. A recovery of the map replaces it.
@@ -37,7 +38,7 @@ pub(crate) struct HostContext<S: Partition> {
     pub(crate) latest: Arc<LatestMap>,
     pub(crate) rpc: Rpc,
     pub(crate) statistics: Statistics,
-    pub(crate) replicas: RwLock<Replicas<S>>,
+    pub(crate) replicas: RwLock<Replicas>,
     /// The epoch of the last synced map that the replica manager has applied.
     pub(crate) applied_epoch: AtomicU64,
     pub(crate) signals: Mutex<Signals>,
@@ -74,7 +75,7 @@ pub(crate) enum Admission {
     Admitted,
 }
 
-impl<S: Partition> HostContext<S> {
+impl HostContext {
     fn signals(&self) -> MutexGuard<'_, Signals> {
         self.signals.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -183,9 +184,7 @@ impl<S: Partition> HostContext<S> {
         let signals = self.signals();
         signals.replicas_started.as_ref().filter(|(applied, _)| *applied >= epoch).map(|(_, it)| it.clone())
     }
-}
 
-impl<S: Partition> HostContext<S> {
     /// Returns this host's replica of group 0. Do not keep it, because a recovery of the map replaces it.
     pub(crate) fn map_replica(&self) -> Node<MapMachine> {
         self.map_replica.read().unwrap_or_else(PoisonError::into_inner).node().clone()
@@ -200,7 +199,7 @@ impl<S: Partition> HostContext<S> {
         self.map_replica.read().unwrap_or_else(PoisonError::into_inner).had_cluster_id(id)
     }
 
-    pub(crate) fn replica(&self, group: GroupId) -> Option<Node<Shard<S>>> {
+    pub(crate) fn replica(&self, group: GroupId) -> Option<Replica> {
         self.replicas.read().unwrap_or_else(PoisonError::into_inner).get(&group).cloned()
     }
 
@@ -210,7 +209,7 @@ impl<S: Partition> HostContext<S> {
         self.latest.is_upgraded()
     }
 
-    pub(crate) fn replicas_mut(&self) -> RwLockWriteGuard<'_, Replicas<S>> {
+    pub(crate) fn replicas_mut(&self) -> RwLockWriteGuard<'_, Replicas> {
         self.replicas.write().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -265,7 +264,7 @@ impl<S: Partition> HostContext<S> {
     }
 
     /// Executes a request on the local replica. Fails at once if the request needs a leader and the replica knows none: another replica may.
-    pub(crate) async fn execute<R: Request<S>>(
+    pub(crate) async fn execute<R: Request>(
         &self,
         group: GroupId,
         request: R,
@@ -277,7 +276,7 @@ impl<S: Partition> HostContext<S> {
             return Err(unavailable_error("leader"));
         }
         self.statistics.count_request(group, R::IS_COMMAND, self.clock.now());
-        request.execute(&replica).await
+        request.execute(replica).await
     }
 
     /// Returns a map that includes every change made before this call.

@@ -14,7 +14,6 @@ use crate::image::{ExportId, Exported, Image};
 use crate::key::KeyRange;
 use crate::map::Map;
 use crate::mutation::mutated;
-use crate::partition::Partition;
 use crate::router::Router;
 use crate::rpc::procedure::Procedure;
 use crate::shard::transfer::chunk_capacity;
@@ -30,10 +29,7 @@ pub(crate) struct Export {
 }
 
 /// Exports the partition that follows the keys `after`, or the first partition. Returns `None` after the last partition.
-pub(crate) async fn begin<S: Partition>(
-    router: &Router<S>,
-    after: Option<&Span>,
-) -> Result<Option<Export>, Error> {
+pub(crate) async fn begin(router: &Router, after: Option<&Span>) -> Result<Option<Export>, Error> {
     let context = &*router.context;
     let attempt = |map: Arc<Map>| async move {
         let Some(group) = group_after(&map, after)? else { return Ok(None) };
@@ -46,17 +42,13 @@ pub(crate) async fn begin<S: Partition>(
 }
 
 /// Returns the chunk `number` of an export.
-pub(crate) async fn read<S: Partition>(
-    router: &Router<S>,
-    export: &Export,
-    number: u64,
-) -> Result<Bytes, Error> {
+pub(crate) async fn read(router: &Router, export: &Export, number: u64) -> Result<Bytes, Error> {
     let request = ReadExport { id: export.id, checksum: export.image.checksum, number };
     router.call(export.host, request, router.context.after(router.context.config.request_deadline)).await
 }
 
 /// Frees the chunks of an export.
-pub(crate) async fn end<S: Partition>(router: &Router<S>, export: &Export) {
+pub(crate) async fn end(router: &Router, export: &Export) {
     // If the call fails, the export expires.
     let deadline = router.context.after(router.context.config.probe_timeout);
     let _ = router.call(export.host, EndExport(export.id), deadline).await;
@@ -91,12 +83,12 @@ pub(crate) struct BeginExport {
     group: GroupId,
 }
 
-impl<S: Partition> Procedure<S> for BeginExport {
+impl Procedure for BeginExport {
     const ID: u16 = 20;
 
     type Output = Image;
 
-    async fn serve(self, router: &Router<S>) -> Result<Image, Error> {
+    async fn serve(self, router: &Router) -> Result<Image, Error> {
         let (Self { id, group }, context) = (self, &*router.context);
         if context.exports.contains(id) {
             return Ok(exported(router, id)?.image.clone());
@@ -135,12 +127,12 @@ pub(crate) struct ReadExport {
     number: u64,
 }
 
-impl<S: Partition> Procedure<S> for ReadExport {
+impl Procedure for ReadExport {
     const ID: u16 = 21;
 
     type Output = Bytes;
 
-    async fn serve(self, router: &Router<S>) -> Result<Bytes, Error> {
+    async fn serve(self, router: &Router) -> Result<Bytes, Error> {
         let exported = exported(router, self.id)?;
         if exported.image.checksum != self.checksum {
             return Err(gone(router));
@@ -155,21 +147,21 @@ impl<S: Partition> Procedure<S> for ReadExport {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct EndExport(ExportId);
 
-impl<S: Partition> Procedure<S> for EndExport {
+impl Procedure for EndExport {
     const ID: u16 = 22;
 
     type Output = ();
 
-    async fn serve(self, router: &Router<S>) -> Result<(), Error> {
+    async fn serve(self, router: &Router) -> Result<(), Error> {
         router.context.exports.end(self.0);
         Ok(())
     }
 }
 
-fn exported<S: Partition>(router: &Router<S>, id: ExportId) -> Result<Arc<Exported>, Error> {
+fn exported(router: &Router, id: ExportId) -> Result<Arc<Exported>, Error> {
     router.context.exports.get(id, router.context.clock.now()).ok_or_else(|| gone(router))
 }
 
-fn gone<S: Partition>(router: &Router<S>) -> Error {
+fn gone(router: &Router) -> Error {
     Error::unavailable(format!("host {} has restarted, or the export has expired", router.context.id))
 }

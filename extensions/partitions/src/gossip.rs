@@ -16,7 +16,6 @@ use crate::context::{Admission, HostContext};
 use crate::error::Error;
 use crate::map::Map;
 use crate::mutation::mutated;
-use crate::partition::Partition;
 use crate::rpc::message::Kind;
 use crate::timer::sleep;
 
@@ -27,8 +26,8 @@ const WAIT_TIMEOUTS: u32 = 2;
 const CONNECTED_WAIT_TIMEOUTS: u32 = 10;
 
 /// The task that fetches maps from other hosts.
-pub(crate) struct Gossip<S: Partition> {
-    context: Arc<HostContext<S>>,
+pub(crate) struct Gossip {
+    context: Arc<HostContext>,
     /// The initial hosts, which a host without a map asks.
     initial_hosts: Vec<NodeId>,
     /// Whether this host has started with the log of a partition. Otherwise it has no stale data to serve.
@@ -37,12 +36,8 @@ pub(crate) struct Gossip<S: Partition> {
     connections: Box<dyn Fn() -> Vec<PeerConnection> + Send + Sync>,
 }
 
-impl<S: Partition> Gossip<S> {
-    pub(crate) fn new<D: 'static, E: 'static>(
-        context: Arc<HostContext<S>>,
-        host: Host<D, E>,
-        initial_hosts: Vec<NodeId>,
-    ) -> Self {
+impl Gossip {
+    pub(crate) fn new(context: Arc<HostContext>, host: Host<(), ()>, initial_hosts: Vec<NodeId>) -> Self {
         let has_logs = host.groups().into_iter().any(Map::is_partition_id);
         Self { context, initial_hosts, has_logs, connections: Box::new(move || host.status().connections) }
     }
@@ -132,7 +127,7 @@ impl<S: Partition> Gossip<S> {
 }
 
 /// Asks `host` for a map with an epoch above `newer_than`, and publishes that map. Returns true if the host has responded.
-pub(crate) async fn fetch_map<S: Partition>(context: &HostContext<S>, host: NodeId, newer_than: u64) -> bool {
+pub(crate) async fn fetch_map(context: &HostContext, host: NodeId, newer_than: u64) -> bool {
     let deadline = context.after(context.config.probe_timeout);
     let Ok(response) = context.rpc.call(host, Kind::Map { newer_than }, Bytes::new(), deadline).await else {
         return false;

@@ -6,14 +6,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::{GroupId, Payload};
+use consensus_api::GroupId;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 use crate::image::Image;
 use crate::map::Map;
 use crate::map::placement::Stage;
-use crate::partition::Partition;
 use crate::router::Router;
 use crate::rpc::procedure::Procedure;
 pub(crate) use crate::shard::import::ImportStage;
@@ -25,11 +24,7 @@ use crate::span::Span;
 const OPENED: Progress = Progress::Import(ImportStage::Opened);
 
 /// Fences the empty partition `span`. If the partition has already begun this import, only returns its stage.
-pub(crate) async fn begin<S: Partition>(
-    router: &Router<S>,
-    id: u64,
-    span: &Span,
-) -> Result<ImportStage, Error> {
+pub(crate) async fn begin(router: &Router, id: u64, span: &Span) -> Result<ImportStage, Error> {
     let index = match send(router, id, span, ImportStep::Watch).await? {
         Progress::Watching(index) => index,
         other => return stage_of(&other),
@@ -39,8 +34,8 @@ pub(crate) async fn begin<S: Partition>(
 }
 
 /// Delivers the chunk `number` of `image`. The partition must have received all earlier chunks.
-pub(crate) async fn write<S: Partition>(
-    router: &Router<S>,
+pub(crate) async fn write(
+    router: &Router,
     id: u64,
     image: &Image,
     number: u64,
@@ -49,7 +44,8 @@ pub(crate) async fn write<S: Partition>(
     // A page that does not decode would stop all replicas.
     match (image.is_on_disk, router.context.is_on_disk) {
         (true, true) => {
-            drop(S::Command::decode(chunk.clone()).map_err(|error| unusable(&image.span, error))?);
+            let checked = router.context.partition_type.check_command(chunk.clone());
+            checked.map_err(|error| unusable(&image.span, error))?;
         }
         (false, false) => {}
         (true, false) => return Err(unusable(&image.span, "it comes from a partition on disk")),
@@ -65,34 +61,29 @@ pub(crate) async fn write<S: Partition>(
 }
 
 /// Checks that the partition has received `image` completely, and loads it. The partition stays fenced.
-pub(crate) async fn load<S: Partition>(router: &Router<S>, id: u64, image: &Image) -> Result<(), Error> {
+pub(crate) async fn load(router: &Router, id: u64, image: &Image) -> Result<(), Error> {
     inspect(router, &image.span, Check::Restores { id, image: image.clone() }).await?;
     send(router, id, &image.span, ImportStep::Load(image.clone())).await.map(drop)
 }
 
 /// Makes the partition serve the loaded image. Returns false if the partition serves without this import: the import was aborted, or the
 /// partition is the upper half of a later split.
-pub(crate) async fn open<S: Partition>(router: &Router<S>, id: u64, span: &Span) -> Result<bool, Error> {
+pub(crate) async fn open(router: &Router, id: u64, span: &Span) -> Result<bool, Error> {
     Ok(send(router, id, span, ImportStep::Open).await? == OPENED)
 }
 
 /// Makes the partition empty, and lets it serve again. Does nothing if the partition has not begun this import. Does nothing after
 /// [`open`] either, and returns true only in that case.
-pub(crate) async fn abort<S: Partition>(router: &Router<S>, id: u64, span: &Span) -> Result<bool, Error> {
+pub(crate) async fn abort(router: &Router, id: u64, span: &Span) -> Result<bool, Error> {
     Ok(send(router, id, span, ImportStep::Abort).await? == OPENED)
 }
 
-async fn send<S: Partition>(
-    router: &Router<S>,
-    id: u64,
-    span: &Span,
-    step: ImportStep,
-) -> Result<Progress, Error> {
+async fn send(router: &Router, id: u64, span: &Span, step: ImportStep) -> Result<Progress, Error> {
     let step = &Step::Import { id, span: span.clone(), step };
     router.retry(|map| async move { router.send_step(group_of(&map, span)?, step).await }).await
 }
 
-async fn inspect<S: Partition>(router: &Router<S>, span: &Span, check: Check) -> Result<(), Error> {
+async fn inspect(router: &Router, span: &Span, check: Check) -> Result<(), Error> {
     let check = &check;
     let attempt = |map: Arc<Map>| async move {
         let group = group_of(&map, span)?;
@@ -132,12 +123,12 @@ enum Check {
     Restores { id: u64, image: Image },
 }
 
-impl<S: Partition> Procedure<S> for Inspect {
+impl Procedure for Inspect {
     const ID: u16 = 23;
 
     type Output = ();
 
-    async fn serve(self, router: &Router<S>) -> Result<(), Error> {
+    async fn serve(self, router: &Router) -> Result<(), Error> {
         let replica = router.replica_with_leader(self.group)?;
         match self.check {
             Check::IsEmpty(span) => {

@@ -6,9 +6,9 @@
 use std::future::pending;
 use std::sync::Arc;
 
-use consensus_api::{GroupId, StartError, Time};
+use consensus_api::{GroupId, NodeId, StartError, Time};
 use futures::future::try_join;
-use node::{Choice, Host, Node, ReadLevel};
+use node::{Host, Node, ReadLevel};
 
 use crate::context::HostContext;
 use crate::error::Error;
@@ -17,18 +17,21 @@ use crate::map::change::Change;
 use crate::map::layout::Layout;
 use crate::map::machine::{LatestMap, MapMachine};
 use crate::map::zones::Zones;
-use crate::partition::Partition;
-use crate::replica_manager::Configure;
 use crate::rpc::message::Incarnation;
 use crate::timer::{sleep, unless};
 
 /// The log of generation `n` has the group number `LOG_BASE + n`, except for generation 0. The map allocates no such number.
 const LOG_BASE: u32 = 3 << 30;
 
+/// Starts this host's replica of the map on the host's engine. The arguments are the initial voters,
+/// the state machine and the group number of the log. A host that is no initial voter joins.
+pub(crate) type StartMap =
+    Box<dyn Fn(&[NodeId], MapMachine, GroupId) -> Result<Node<MapMachine>, StartError> + Send + Sync>;
+
 /// The task that owns this host's replica of the map.
-pub(crate) struct MapManager<D, E> {
-    pub(crate) host: Host<D, E>,
-    pub(crate) configure: Configure<MapMachine, D, E>,
+pub(crate) struct MapManager {
+    pub(crate) host: Host<(), ()>,
+    pub(crate) start_map: StartMap,
     pub(crate) latest: Arc<LatestMap>,
     /// The initial layout of the cluster. `None` on a host that joins.
     pub(crate) layout: Option<Layout>,
@@ -38,7 +41,7 @@ pub(crate) struct MapManager<D, E> {
     pub(crate) generation: u32,
 }
 
-impl<D: 'static, E: Choice + 'static> MapManager<D, E> {
+impl MapManager {
     /// Starts the replica of the newest generation whose log has entries.
     pub(crate) fn start_newest(&mut self) -> Result<Node<MapMachine>, StartError> {
         for generation in self.later_generations().into_iter().rev() {
@@ -64,16 +67,14 @@ impl<D: 'static, E: Choice + 'static> MapManager<D, E> {
             (None, _) => Vec::new(),
         };
         let machine = MapMachine::new(first_map.clone().unwrap_or_default(), self.latest.clone());
-        let builder = self.host.group(GroupId::ZERO, voters.iter().copied(), machine);
-        let builder = (self.configure)(builder).replacement_log(log_of(generation));
-        let replica = if voters.contains(&me) { builder.start() } else { builder.join().start() }?;
+        let replica = (self.start_map)(&voters, machine, log_of(generation))?;
         self.generation = generation;
         first_map.into_iter().for_each(|map| self.latest.offer(map));
-        Ok(replica.of_any_engine())
+        Ok(replica)
     }
 
     /// Runs until the partitions or the replica stop.
-    pub(crate) async fn run<S: Partition>(mut self, context: &HostContext<S>) -> Result<(), Error> {
+    pub(crate) async fn run(mut self, context: &HostContext) -> Result<(), Error> {
         loop {
             let replica = context.map_replica();
             let is_outdated = |map: &Map| map.generation() > self.generation || context.has_first_map();
@@ -88,7 +89,7 @@ impl<D: 'static, E: Choice + 'static> MapManager<D, E> {
     }
 
     /// Replaces the replica by a replica of the newest generation. The old log stays until the new log has the map.
-    async fn replace<S: Partition>(&mut self, context: &HostContext<S>) -> Result<(), String> {
+    async fn replace(&mut self, context: &HostContext) -> Result<(), String> {
         let known = self.latest.get().generation().max(self.generation);
         let first_map = context.take_first_map().filter(|map| map.generation() > known);
         let generation = first_map.as_ref().map_or(known, Map::generation);
@@ -109,11 +110,7 @@ impl<D: 'static, E: Choice + 'static> MapManager<D, E> {
     }
 
     /// Records this start in the map's log. Once the entry is applied, the local map is at least as new as any map that this host has acted on.
-    async fn sync<S: Partition>(
-        &self,
-        context: &HostContext<S>,
-        replica: &Node<MapMachine>,
-    ) -> Result<(), Error> {
+    async fn sync(&self, context: &HostContext, replica: &Node<MapMachine>) -> Result<(), Error> {
         // If the voters have lost their disks and another host has the map, a layout would begin a second, empty cluster.
         context.map_where(Time::MAX, |map| map.epoch() > 0 || context.has_asked_hosts()).await?;
         let entry = loop {
@@ -149,10 +146,7 @@ impl<D: 'static, E: Choice + 'static> MapManager<D, E> {
 
 /// Takes a snapshot soon after each change of the map. A log does not record its commit index promptly, so without a snapshot a host that
 /// restarts while the map has no leader might not find the map.
-async fn take_snapshots<S: Partition>(
-    context: &HostContext<S>,
-    replica: &Node<MapMachine>,
-) -> Result<(), Error> {
+async fn take_snapshots(context: &HostContext, replica: &Node<MapMachine>) -> Result<(), Error> {
     let mut saved = (0, false);
     loop {
         context.map_where(Time::MAX, |map| (map.epoch(), context.is_upgraded()) != saved).await?;

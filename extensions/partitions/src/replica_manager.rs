@@ -8,11 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use consensus_api::{GroupId, NodeId, Time};
-use futures::future::OptionFuture;
-use node::{Choice, GroupBuilder, Host};
+use consensus_api::{Failure, GroupId, NodeId, Time};
+use futures::future::{BoxFuture, OptionFuture};
+use node::{AnyNode, Choice, GroupBuilder, Host};
 
 use crate::context::HostContext;
+use crate::erased::Replica;
 use crate::error::Error;
 use crate::map::Map;
 use crate::map::placement::Stage;
@@ -27,7 +28,7 @@ pub(crate) type Configure<M, D, E> =
 
 /// The way in which a replica starts.
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Start {
+pub(crate) enum Start {
     /// The replica bootstraps its group with these initial members, unless its log has a membership.
     Bootstrap(Vec<NodeId>),
     /// The replica continues with its log, or waits to be added.
@@ -36,26 +37,76 @@ enum Start {
     Detached,
 }
 
+/// Creates and removes the shards of any state machine, on any engine. Blocking work runs on the
+/// threads of the host of `node`.
+pub(crate) trait Shards: Send + Sync {
+    /// Returns the groups that have a directory.
+    fn groups(&self) -> Vec<GroupId>;
+
+    /// Opens the shard of `group`, and starts its replica.
+    fn start<'a>(
+        &'a self,
+        node: AnyNode,
+        group: GroupId,
+        start: &'a Start,
+        has_log: bool,
+    ) -> BoxFuture<'a, Result<Replica, String>>;
+
+    /// Removes the directory of `group`, if it exists.
+    fn remove(&self, node: AnyNode, group: GroupId) -> BoxFuture<'_, Result<(), Failure>>;
+}
+
+/// The shards of the state machine `S`, on the engine `E`.
+pub(crate) struct TypedShards<S, D, E> {
+    pub(crate) host: Host<D, E>,
+    pub(crate) factory: Factory<S>,
+    pub(crate) configure: Configure<Shard<S>, D, E>,
+}
+
+impl<S: Partition, D: 'static, E: Choice + 'static> Shards for TypedShards<S, D, E> {
+    fn groups(&self) -> Vec<GroupId> {
+        self.factory.groups()
+    }
+
+    fn start<'a>(
+        &'a self,
+        node: AnyNode,
+        group: GroupId,
+        start: &'a Start,
+        has_log: bool,
+    ) -> BoxFuture<'a, Result<Replica, String>> {
+        Box::pin(async move {
+            let shard = self.factory.open(&node, group, has_log).await.map_err(|failure| failure.0)?;
+            let initial_members = if let Start::Bootstrap(members) = start { &members[..] } else { &[] };
+            let builder = (self.configure)(self.host.group(group, initial_members.iter().copied(), shard));
+            let replica = match start {
+                Start::Bootstrap(_) => builder.start(),
+                Start::Join => builder.join().start(),
+                Start::Detached => builder.unsafe_detach().start(),
+            };
+            Ok(Replica::new(&replica.map_err(|error| error.to_string())?))
+        })
+    }
+
+    fn remove(&self, node: AnyNode, group: GroupId) -> BoxFuture<'_, Result<(), Failure>> {
+        Box::pin(async move { self.factory.remove(&node, group).await })
+    }
+}
+
 /// The task that keeps this host's set of replicas equal to the map's assignment.
-pub(crate) struct ReplicaManager<S: Partition, D, E> {
-    context: Arc<HostContext<S>>,
-    host: Host<D, E>,
-    factory: Factory<S>,
-    configure_shard: Configure<Shard<S>, D, E>,
+pub(crate) struct ReplicaManager {
+    context: Arc<HostContext>,
+    host: Host<(), ()>,
+    shards: Box<dyn Shards>,
     /// The groups whose replicas were started as [`Start::Detached`].
     detached: BTreeSet<GroupId>,
     /// The groups whose start or removal has failed with the last map, and the causes.
     failing: BTreeMap<GroupId, String>,
 }
 
-impl<S: Partition, D: 'static, E: Choice + 'static> ReplicaManager<S, D, E> {
-    pub(crate) const fn new(
-        context: Arc<HostContext<S>>,
-        host: Host<D, E>,
-        factory: Factory<S>,
-        configure_shard: Configure<Shard<S>, D, E>,
-    ) -> Self {
-        Self { context, host, factory, configure_shard, detached: BTreeSet::new(), failing: BTreeMap::new() }
+impl ReplicaManager {
+    pub(crate) const fn new(context: Arc<HostContext>, host: Host<(), ()>, shards: Box<dyn Shards>) -> Self {
+        Self { context, host, shards, detached: BTreeSet::new(), failing: BTreeMap::new() }
     }
 
     /// Applies each new map until the partitions stop.
@@ -82,7 +133,7 @@ impl<S: Partition, D: 'static, E: Choice + 'static> ReplicaManager<S, D, E> {
         is_synced |= mutated("replica-manager/stale-map-removes-logs");
         let (me, mut failures) = (self.context.id, BTreeMap::new());
         let logs: BTreeSet<GroupId> = self.host.groups().into_iter().collect();
-        let mut groups: BTreeSet<GroupId> = logs.iter().copied().chain(self.factory.groups()).collect();
+        let mut groups: BTreeSet<GroupId> = logs.iter().copied().chain(self.shards.groups()).collect();
         groups.extend(map.groups().filter(|(_, it)| it.has_replica_on(me)).map(|(group, _)| group));
         // A recovery may still need any log.
         let may_remove = is_synced && !map.is_recovering();
@@ -158,16 +209,8 @@ impl<S: Partition, D: 'static, E: Choice + 'static> ReplicaManager<S, D, E> {
         if !is_synced && start == Start::Join && !self.host.has_entries(group).map_err(|it| it.to_string())? {
             return Ok(());
         }
-        let shard =
-            self.factory.open(&self.context.map_replica(), group, has_log).await.map_err(|it| it.0)?;
-        let initial_members = if let Start::Bootstrap(members) = &start { &members[..] } else { &[] };
-        let builder = (self.configure_shard)(self.host.group(group, initial_members.iter().copied(), shard));
-        let replica = match start {
-            Start::Bootstrap(_) => builder.start(),
-            Start::Join => builder.join().start(),
-            Start::Detached => builder.unsafe_detach().start(),
-        };
-        self.context.replicas_mut().insert(group, replica.map_err(|it| it.to_string())?.of_any_engine());
+        let replica = self.shards.start(self.context.map_replica().erased(), group, &start, has_log).await?;
+        self.context.replicas_mut().insert(group, replica);
         self.detached.extend((start == Start::Detached).then_some(group));
         // Thousands of starts must not starve the groups that already run.
         tokio::task::yield_now().await;
@@ -189,6 +232,6 @@ impl<S: Partition, D: 'static, E: Choice + 'static> ReplicaManager<S, D, E> {
         let replica = self.context.replicas_mut().remove(&group);
         self.host.remove(group).await.map_err(|error| error.to_string())?;
         drop(replica);
-        self.factory.remove(&self.context.map_replica(), group).await.map_err(|failure| failure.0)
+        self.shards.remove(self.context.map_replica().erased(), group).await.map_err(|failure| failure.0)
     }
 }

@@ -9,18 +9,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{GroupId, NodeId, Payload, Time};
-use futures::future::join;
+use futures::future::{BoxFuture, join};
 
 use crate::context::HostContext;
+use crate::erased::RequestKind;
 use crate::error::Error;
 use crate::map::Map;
 use crate::map::placement::{Placement, Stage};
 use crate::mutation::mutated;
-use crate::partition::Partition;
+use crate::routed::{EncodedStep, Request};
 use crate::rpc::message::Kind;
-use crate::shard::once::{Once, RequestId};
-use crate::shard::request::{OnceCommand, ShardCommand, once_bytes, step_bytes};
-use crate::shard::request::{Reply, Request};
+use crate::shard::once::RequestId;
+use crate::shard::request::{Reply, once_bytes, step_bytes};
 use crate::shard::transfer::{Progress, Step};
 use crate::timer::{sleep, unless};
 
@@ -30,21 +30,21 @@ const BACKOFF_MIN: Duration = Duration::from_millis(2);
 type Attempt<T> = Result<Reply<T>, Error>;
 
 /// The client side of a host: routes requests to local or remote replicas.
-pub(crate) struct Router<S: Partition> {
-    pub(crate) context: Arc<HostContext<S>>,
+pub(crate) struct Router {
+    pub(crate) context: Arc<HostContext>,
     /// Leader hints from other hosts, for groups without a local replica.
     leaders: Mutex<BTreeMap<GroupId, NodeId>>,
     /// Locked while a map is fetched, so that concurrent requests cause one fetch. The value counts the fetches.
     fetching: tokio::sync::Mutex<usize>,
 }
 
-impl<S: Partition> Router<S> {
-    pub(crate) fn new(context: Arc<HostContext<S>>) -> Self {
+impl Router {
+    pub(crate) fn new(context: Arc<HostContext>) -> Self {
         Self { context, leaders: Mutex::default(), fetching: tokio::sync::Mutex::default() }
     }
 
     /// Executes the encoded request in the partition of its keys, with retries.
-    pub(crate) async fn route<R: Request<S>>(&self, bytes: Bytes) -> Result<R::Output, Error> {
+    pub(crate) async fn route<R: Request>(&self, bytes: Bytes) -> Result<R::Output, Error> {
         let context = &*self.context;
         let (deadline, mut backoff) = (context.after(context.config.request_deadline), BACKOFF_MIN);
         loop {
@@ -55,7 +55,7 @@ impl<S: Partition> Router<S> {
                 Err(error) if is_retryable(&error) => error,
                 Err(error) => return Err(error),
             };
-            Box::pin(self.wait_for_newer(&map, backoff, deadline)).await?;
+            self.wait_for_newer(&map, backoff, deadline).await?;
             if context.clock.now() >= deadline {
                 return Err(error);
             }
@@ -66,21 +66,23 @@ impl<S: Partition> Router<S> {
     /// Makes an attempt at an exactly-once command. `command` is the encoding of the user's command.
     ///
     /// [`Error::Apart`] is final: no attempt was or will be applied. Any other error describes only this attempt.
-    pub(crate) async fn propose_once(
-        &self,
-        id: RequestId,
-        command: &[u8],
-    ) -> Result<Once<S::Response>, Error> {
+    /// Returns the encoded [`Once`](crate::shard::once::Once).
+    pub(crate) async fn propose_once(&self, id: RequestId, command: &[u8]) -> Result<Bytes, Error> {
         self.wait_for_upgrade(self.context.after(self.context.config.request_deadline)).await?;
-        self.route::<OnceCommand<S::Command>>(once_bytes(id, command).map_err(Error::unreadable)?).await
+        self.route_encoded(RequestKind::OnceCommand, once_bytes(id, command).map_err(Error::unreadable)?)
+            .await
+    }
+
+    /// Routes a request like [`route`](Self::route), and encodes its output.
+    pub(crate) async fn route_encoded(&self, kind: RequestKind, request: Bytes) -> Result<Bytes, Error> {
+        self.context.partition_type.route(self, kind, request).await
     }
 
     /// Proposes a step to `group` through a local or remote replica.
     pub(crate) async fn send_step(&self, group: GroupId, step: &Step) -> Result<Progress, Error> {
         let (context, bytes) = (&*self.context, step_bytes(step).map_err(Error::unreadable)?);
-        let shard_command = ShardCommand::<S::Command>::decode(bytes.clone()).map_err(Error::unreadable)?;
         let (map, deadline) = (context.latest.get(), context.after(context.config.request_deadline));
-        self.send_to_group(&map, group, shard_command, &bytes, deadline).await?.into_progress()
+        self.send_to_group(&map, group, EncodedStep(bytes.clone()), &bytes, deadline).await?.into_progress()
     }
 
     /// Waits until all hosts can apply the commands that release 0.1.1 lacks.
@@ -90,7 +92,7 @@ impl<S: Partition> Router<S> {
         upgraded.map(drop).ok_or_else(|| Error::unavailable(reason))
     }
 
-    async fn attempt<R: Request<S>>(&self, map: &Map, bytes: &Bytes, deadline: Time) -> Attempt<R::Output> {
+    async fn attempt<R: Request>(&self, map: &Map, bytes: &Bytes, deadline: Time) -> Attempt<R::Output> {
         let request = R::decode(bytes.clone()).map_err(Error::unreadable)?;
         let partition = request.partition(map).ok_or_else(|| Error::refused("the request names no key"))?;
         if !request.is_within(&partition.span) {
@@ -113,7 +115,7 @@ impl<S: Partition> Router<S> {
     }
 
     /// Tries the replicas of `group` in order, until a replica serves the request. `bytes` is the encoding of `request`.
-    pub(crate) async fn send_to_group<R: Request<S>>(
+    pub(crate) async fn send_to_group<R: Request>(
         &self,
         map: &Map,
         group: GroupId,
@@ -168,38 +170,56 @@ impl<S: Partition> Router<S> {
         others
     }
 
-    async fn send_to_host<R: Request<S>>(
+    async fn send_to_host<R: Request>(
         &self,
         host: NodeId,
         group: GroupId,
         bytes: &Bytes,
         deadline: Time,
     ) -> Attempt<R::Output> {
-        let (context, rpc) = (&*self.context, &self.context.rpc);
+        let context = &*self.context;
         if host == context.id {
             let request = R::decode(bytes.clone()).map_err(Error::unreadable)?;
             return context.execute(group, request).await;
         }
-        // A command sent to a dead host has an unknown outcome, so probe the host first.
-        let to = match rpc.recent_incarnation(host) {
-            Some(incarnation) => incarnation,
-            None => rpc.probe(host, group).await?.0,
-        };
-        let response = if R::IS_COMMAND {
-            rpc.call(host, Kind::Command { group, to }, bytes.clone(), deadline).await?
-        } else {
-            let call = rpc.call(host, Kind::Query(group), bytes.clone(), deadline);
-            let response = unless(self.wait_until_unreachable(host, group), call).await;
-            response.unwrap_or_else(|| Err(Error::unavailable(format!("host {host} no longer responds"))))?
-        };
-        if let Some(leader) = response.leader {
-            self.leaders().insert(group, leader);
-        }
-        Reply::decode(response.outcome?).map_err(|error| {
+        let reply = self.call_host(host, group, R::IS_COMMAND, bytes, deadline).await?;
+        Reply::decode(reply).map_err(|error| {
             Error::undeliverable(
                 R::IS_COMMAND,
                 format!("the response of host {host} does not decode: {error}"),
             )
+        })
+    }
+
+    /// Sends a request to another host, and returns the encoded reply. The future is boxed, so that
+    /// it is compiled here, and not for each kind of request.
+    fn call_host<'a>(
+        &'a self,
+        host: NodeId,
+        group: GroupId,
+        is_command: bool,
+        bytes: &'a Bytes,
+        deadline: Time,
+    ) -> BoxFuture<'a, Result<Bytes, Error>> {
+        Box::pin(async move {
+            let rpc = &self.context.rpc;
+            // A command sent to a dead host has an unknown outcome, so probe the host first.
+            let to = match rpc.recent_incarnation(host) {
+                Some(incarnation) => incarnation,
+                None => rpc.probe(host, group).await?.0,
+            };
+            let response = if is_command {
+                rpc.call(host, Kind::Command { group, to }, bytes.clone(), deadline).await?
+            } else {
+                let call = rpc.call(host, Kind::Query(group), bytes.clone(), deadline);
+                let response = unless(self.wait_until_unreachable(host, group), call).await;
+                response
+                    .unwrap_or_else(|| Err(Error::unavailable(format!("host {host} no longer responds"))))?
+            };
+            if let Some(leader) = response.leader {
+                self.leaders().insert(group, leader);
+            }
+            response.outcome
         })
     }
 
@@ -214,10 +234,17 @@ impl<S: Partition> Router<S> {
 
     /// Backs off until a newer map arrives or `backoff` has passed. This host may be partitioned from the map's leader, so it also fetches
     /// the map from another host.
-    async fn wait_for_newer(&self, map: &Map, backoff: Duration, deadline: Time) -> Result<(), Error> {
-        let backed_off = join(self.fetch_newer(map), sleep(&*self.context.clock, backoff));
-        let newer = self.context.map_where(deadline, |newer| newer.epoch() > map.epoch());
-        unless(backed_off, newer).await.transpose().map(drop)
+    fn wait_for_newer<'a>(
+        &'a self,
+        map: &'a Map,
+        backoff: Duration,
+        deadline: Time,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let backed_off = join(self.fetch_newer(map), sleep(&*self.context.clock, backoff));
+            let newer = self.context.map_where(deadline, |newer| newer.epoch() > map.epoch());
+            unless(backed_off, newer).await.transpose().map(drop)
+        })
     }
 
     async fn fetch_newer(&self, map: &Map) {

@@ -12,12 +12,12 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 
 use crate::context::HostContext;
+use crate::erased::RequestKind;
 use crate::error::Error;
 use crate::export::{BeginExport, EndExport, ReadExport};
 use crate::import::Inspect;
 use crate::map::Map;
 use crate::mutation::mutated;
-use crate::partition::Partition;
 use crate::planner::procedures::{ChooseSplitKey, TakeLeadership};
 use crate::reconciler::readmission::LostLogs;
 use crate::recovery::procedures::{BootstrapMap, CopyKeys, DescribeReplicas, FindResponding};
@@ -27,7 +27,7 @@ use crate::rpc::Response;
 use crate::rpc::dedup::{Admission, DedupTable};
 use crate::rpc::message::{CallId, Head, Incarnation, Kind};
 use crate::rpc::procedure::Procedure;
-use crate::shard::request::{OnceCommand, Request, ShardCommand, ShardQuery, encode_with_header, is_once};
+use crate::shard::request::{encoded, is_once};
 
 /// Bytes that a call counts towards `served_bytes_max`, in addition to its body.
 const CALL_BYTES: usize = 1024;
@@ -46,9 +46,9 @@ struct Call {
 type CompletedCall = (Call, usize, Result<Bytes, Error>);
 
 /// The RPC server of a host.
-pub(crate) struct Server<S: Partition> {
-    context: Arc<HostContext<S>>,
-    router: Arc<Router<S>>,
+pub(crate) struct Server {
+    context: Arc<HostContext>,
+    router: Arc<Router>,
     dedup: DedupTable,
     /// The procedure calls in flight. A resent call does not start a second execution meanwhile.
     procedures: BTreeSet<(NodeId, CallId)>,
@@ -56,8 +56,8 @@ pub(crate) struct Server<S: Partition> {
     running_bytes: usize,
 }
 
-impl<S: Partition> Server<S> {
-    pub(crate) fn new(router: Arc<Router<S>>) -> Self {
+impl Server {
+    pub(crate) fn new(router: Arc<Router>) -> Self {
         let (procedures, running) = Default::default();
         let dedup = DedupTable::new(router.context.rpc.incarnation());
         Self { context: router.context.clone(), router, dedup, procedures, running, running_bytes: 0 }
@@ -105,7 +105,7 @@ impl<S: Partition> Server<S> {
                 let newer = (map.epoch() > newer_than).then(|| Map::clone(&map));
                 self.respond(call, encoded(&newer, false));
             }
-            Kind::Query(group) => self.start_request::<ShardQuery<S::Query>>(call, group, body),
+            Kind::Query(group) => self.start_request(call, group, RequestKind::Query, body),
             Kind::Procedure(id) => self.start_procedure(call, id, body),
             Kind::Command { group, to } => {
                 let mut is_for_this_incarnation = to == call.incarnation;
@@ -117,9 +117,9 @@ impl<S: Partition> Server<S> {
                 }
                 match self.dedup.admit(call.from, call.id, floor) {
                     Admission::New if is_once(&body) => {
-                        self.start_request::<OnceCommand<S::Command>>(call, group, body);
+                        self.start_request(call, group, RequestKind::OnceCommand, body);
                     }
-                    Admission::New => self.start_request::<ShardCommand<S::Command>>(call, group, body),
+                    Admission::New => self.start_request(call, group, RequestKind::Command, body),
                     Admission::Cached(response) => self.send(call, response),
                     Admission::Ignored => {}
                 }
@@ -130,18 +130,18 @@ impl<S: Partition> Server<S> {
     /// Starts the procedure with the id `id`. This match is the registry of all procedures.
     fn start_procedure(&mut self, call: Call, id: u16, body: Bytes) {
         match id {
-            <FindResponding as Procedure<S>>::ID => self.start::<FindResponding>(call, body),
-            <DescribeReplicas as Procedure<S>>::ID => self.start::<DescribeReplicas>(call, body),
-            <BootstrapMap as Procedure<S>>::ID => self.start::<BootstrapMap>(call, body),
-            <CopyKeys as Procedure<S>>::ID => self.start::<CopyKeys>(call, body),
-            <LostLogs as Procedure<S>>::ID => self.start::<LostLogs>(call, body),
-            <Sample as Procedure<S>>::ID => self.start::<Sample>(call, body),
-            <TakeLeadership as Procedure<S>>::ID => self.start::<TakeLeadership>(call, body),
-            <ChooseSplitKey as Procedure<S>>::ID => self.start::<ChooseSplitKey>(call, body),
-            <BeginExport as Procedure<S>>::ID => self.start::<BeginExport>(call, body),
-            <ReadExport as Procedure<S>>::ID => self.start::<ReadExport>(call, body),
-            <EndExport as Procedure<S>>::ID => self.start::<EndExport>(call, body),
-            <Inspect as Procedure<S>>::ID => self.start::<Inspect>(call, body),
+            FindResponding::ID => self.start::<FindResponding>(call, body),
+            DescribeReplicas::ID => self.start::<DescribeReplicas>(call, body),
+            BootstrapMap::ID => self.start::<BootstrapMap>(call, body),
+            CopyKeys::ID => self.start::<CopyKeys>(call, body),
+            LostLogs::ID => self.start::<LostLogs>(call, body),
+            Sample::ID => self.start::<Sample>(call, body),
+            TakeLeadership::ID => self.start::<TakeLeadership>(call, body),
+            ChooseSplitKey::ID => self.start::<ChooseSplitKey>(call, body),
+            BeginExport::ID => self.start::<BeginExport>(call, body),
+            ReadExport::ID => self.start::<ReadExport>(call, body),
+            EndExport::ID => self.start::<EndExport>(call, body),
+            Inspect::ID => self.start::<Inspect>(call, body),
             _ => {
                 let reason = format!("host {} does not know procedure {id}; upgrade it", self.context.id);
                 self.respond(call, Err(Error::refused(reason)));
@@ -149,7 +149,7 @@ impl<S: Partition> Server<S> {
         }
     }
 
-    fn start<P: Procedure<S>>(&mut self, call: Call, body: Bytes) {
+    fn start<P: Procedure>(&mut self, call: Call, body: Bytes) {
         if self.procedures.contains(&(call.from, call.id)) {
             return;
         }
@@ -163,15 +163,12 @@ impl<S: Partition> Server<S> {
         }
     }
 
-    fn start_request<R: Request<S>>(&mut self, call: Call, group: GroupId, body: Bytes) {
+    fn start_request(&mut self, call: Call, group: GroupId, kind: RequestKind, body: Bytes) {
         if !self.context.is_admitted() {
             return self.respond(call, Err(self.context.not_admitted()));
         }
         let (context, body_bytes) = (self.context.clone(), body.len());
-        let outcome = async move {
-            let request = R::decode(body).map_err(Error::unreadable)?;
-            encoded(&context.execute(group, request).await?, R::IS_COMMAND)
-        };
+        let outcome = async move { context.partition_type.execute(&context, group, kind, body).await };
         self.admit(call, body_bytes, outcome);
     }
 
@@ -218,10 +215,4 @@ impl<S: Partition> Server<S> {
         // If the response is lost, the caller resends the call.
         let _ = self.context.rpc.send(call.from, call.kind.lane(), response);
     }
-}
-
-pub(crate) fn encoded(response: &impl Payload, is_command: bool) -> Result<Bytes, Error> {
-    let what = if is_command { "the command was applied, but its response" } else { "the answer" };
-    let unsendable = |error| Error::undeliverable(is_command, format!("{what} cannot be encoded: {error}"));
-    encode_with_header(&[], response).map_err(unsendable)
 }

@@ -11,12 +11,12 @@ use bytes::Bytes;
 use client::ClientCredentials;
 use consensus_api::{GroupId, NodeId, Payload, StateMachine};
 use futures::future::BoxFuture;
-use node::Node;
+use node::{Erased, Node};
 
 use self::protocol::{AdminRequest, Description};
 use self::remote::RemoteHosts;
 use crate::error::Error;
-use crate::handle::Partitions;
+use crate::handle::{AnyPartitions, Partitions};
 use crate::key::Key;
 use crate::map::Map;
 use crate::map::plan::Move;
@@ -30,7 +30,7 @@ trait Channel: Send + Sync {
     fn is_partitioned(&self) -> BoxFuture<'_, Result<bool, Error>>;
 }
 
-impl<S: Partition> Channel for Partitions<S> {
+impl Channel for AnyPartitions {
     fn send(&self, request: AdminRequest) -> BoxFuture<'_, Result<Bytes, Error>> {
         Box::pin(service::execute(self, request))
     }
@@ -53,7 +53,7 @@ impl Channel for RemoteHosts {
 impl<S: Partition> Partitions<S> {
     /// Returns an admin client that executes its requests on this host.
     pub fn admin(&self) -> PartitionsAdmin {
-        PartitionsAdmin { channel: Arc::new(self.clone()) }
+        PartitionsAdmin { channel: Arc::new(self.with_type::<Erased>()) }
     }
 
     /// Returns this host's current replica of the map, for the status page.

@@ -1,7 +1,5 @@
 //! [`AdminService`]: executes the requests of operators on a host.
 
-use std::any::type_name;
-
 use bytes::Bytes;
 use client::{Extension, Permission};
 use consensus_api::Payload;
@@ -9,10 +7,9 @@ use consensus_api::Payload;
 use crate::admin::protocol::{AdminRequest, Description, ImportStep};
 use crate::error::Error;
 use crate::export;
-use crate::handle::Partitions;
+use crate::handle::AnyPartitions;
 use crate::import::{self, ImportStage};
 use crate::map::plan::Move;
-use crate::partition::Partition;
 use crate::router::Router;
 use crate::shard::request::encode_with_header;
 
@@ -20,9 +17,9 @@ use crate::shard::request::encode_with_header;
 const REQUEST_BYTES_MAX: usize = 4 << 20;
 
 /// The extension of a client listener that serves [`PartitionsAdmin`](crate::PartitionsAdmin).
-pub(crate) struct AdminService<S: Partition>(pub(crate) Partitions<S>);
+pub(crate) struct AdminService(pub(crate) AnyPartitions);
 
-impl<S: Partition> Extension for AdminService<S> {
+impl Extension for AdminService {
     type Request = AdminRequest;
 
     fn request_bytes_max(&self) -> usize {
@@ -39,10 +36,7 @@ impl<S: Partition> Extension for AdminService<S> {
 }
 
 /// Executes a request, and encodes its result.
-pub(super) async fn execute<S: Partition>(
-    partitions: &Partitions<S>,
-    request: AdminRequest,
-) -> Result<Bytes, Error> {
+pub(super) async fn execute(partitions: &AnyPartitions, request: AdminRequest) -> Result<Bytes, Error> {
     let router = partitions.router();
     match request {
         AdminRequest::Report => encode(partitions.report().await),
@@ -50,8 +44,8 @@ pub(super) async fn execute<S: Partition>(
         AdminRequest::Plan => encode(partitions.plan().await),
         AdminRequest::Describe => encode(Ok(Description {
             cluster: router.context.map_replica().cluster().to_string(),
-            service: type_name::<S>().to_owned(),
-            is_table: S::IS_TABLE,
+            service: router.context.partition_type.name().to_owned(),
+            is_table: router.context.partition_type.is_table(),
             now_ms: router.context.clock.wall().0,
         })),
         AdminRequest::Split(at) => encode(partitions.split(at).await),
@@ -78,7 +72,7 @@ pub(super) async fn execute<S: Partition>(
     }
 }
 
-async fn execute_import<S: Partition>(router: &Router<S>, id: u64, step: ImportStep) -> Result<Bytes, Error> {
+async fn execute_import(router: &Router, id: u64, step: ImportStep) -> Result<Bytes, Error> {
     let is_open = |stage| stage == ImportStage::Opened;
     match step {
         ImportStep::Begin(span) => encode(import::begin(router, id, &span).await.map(is_open)),

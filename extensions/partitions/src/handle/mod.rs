@@ -5,13 +5,14 @@ mod balancing;
 mod recovery;
 mod replacement;
 
+use std::marker::PhantomData;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::{fmt, io, mem};
 
 use client::{ClientAccess, ClientListener, ClientListenerConfig, Incoming};
 use consensus_api::{Clock, NodeId};
 use futures::future::join_all;
-use node::{Host, Node};
+use node::{Erased, Host};
 use tokio::task::JoinHandle;
 
 use crate::context::HostContext;
@@ -19,32 +20,37 @@ use crate::error::Error;
 use crate::key::KeyRange;
 use crate::map::Map;
 use crate::partition::Partition;
+use crate::routed::{Command, Query};
 use crate::router::{Router, group_by_partition};
 use crate::scan::scan;
-use crate::shard::request::{ShardCommand, ShardQuery, command_bytes, query_bytes};
+use crate::shard::request::{command_bytes, query_bytes};
 use crate::span::Span;
 
 /// One host's handle to the partitions of a cluster. Cheap to clone. The host's replicas stop when the last clone is dropped, or at
 /// [`shutdown`](Self::shutdown).
 pub struct Partitions<S: Partition> {
-    running: Arc<Running<S>>,
+    running: Arc<Running>,
+    machine: PhantomData<fn() -> S>,
 }
+
+/// The partitions of a host without the type of their state machine, for all requests of operators.
+pub(crate) type AnyPartitions = Partitions<Erased>;
 
 /// A function that opens a client listener on the host of the partitions.
 pub(crate) type ListenerFactory =
     Box<dyn Fn(ClientListenerConfig, Incoming, ClientAccess) -> io::Result<ClientListener> + Send + Sync>;
 
-pub(crate) fn listener_factory<D: 'static, E: 'static>(host: Host<D, E>) -> ListenerFactory {
+pub(crate) fn listener_factory(host: Host<(), ()>) -> ListenerFactory {
     Box::new(move |config, incoming, access| config.serve_host(incoming, &host, access))
 }
 
-struct Running<S: Partition> {
+struct Running {
     listener_factory: ListenerFactory,
-    router: Arc<Router<S>>,
+    router: Arc<Router>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
-impl<S: Partition> Running<S> {
+impl Running {
     fn abort(&self) -> Vec<JoinHandle<()>> {
         self.router.context.stop();
         let tasks = mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
@@ -53,7 +59,7 @@ impl<S: Partition> Running<S> {
     }
 }
 
-impl<S: Partition> Drop for Running<S> {
+impl Drop for Running {
     fn drop(&mut self) {
         self.abort();
     }
@@ -61,18 +67,26 @@ impl<S: Partition> Drop for Running<S> {
 
 impl<S: Partition> Partitions<S> {
     pub(crate) fn new(
-        router: Arc<Router<S>>,
+        router: Arc<Router>,
         listener_factory: ListenerFactory,
         tasks: Vec<JoinHandle<()>>,
     ) -> Self {
-        Self { running: Arc::new(Running { listener_factory, router, tasks: Mutex::new(tasks) }) }
+        Self {
+            running: Arc::new(Running { listener_factory, router, tasks: Mutex::new(tasks) }),
+            machine: PhantomData,
+        }
     }
 
-    pub(crate) fn context(&self) -> &HostContext<S> {
+    /// Returns a handle with another type. `T` is [`Erased`], or the state machine of the partitions.
+    pub(crate) fn with_type<T: Partition>(&self) -> Partitions<T> {
+        Partitions { running: self.running.clone(), machine: PhantomData }
+    }
+
+    pub(crate) fn context(&self) -> &HostContext {
         &self.running.router.context
     }
 
-    pub(crate) fn router(&self) -> &Arc<Router<S>> {
+    pub(crate) fn router(&self) -> &Arc<Router> {
         &self.running.router
     }
 
@@ -110,7 +124,7 @@ impl<S: Partition> Partitions<S> {
     pub async fn propose(&self, command: S::Command) -> Result<S::Response, Error> {
         let bytes = command_bytes(&command).map_err(Error::unreadable)?;
         drop(command);
-        self.running.router.route::<ShardCommand<S::Command>>(bytes).await
+        self.running.router.route::<Command<S>>(bytes).await
     }
 
     /// Runs a linearizable query in the partition of its keys. The result includes every write to them that was acknowledged before this
@@ -177,7 +191,7 @@ impl<S: Partition> Partitions<S> {
         join_all(self.running.abort()).await;
         context.rpc.close();
         let replicas = mem::take(&mut *context.replicas_mut());
-        join_all(replicas.values().map(Node::shutdown)).await;
+        join_all(replicas.values().map(|replica| replica.shutdown())).await;
         context.map_replica().shutdown().await;
     }
 
@@ -189,7 +203,7 @@ impl<S: Partition> Partitions<S> {
     ) -> Result<S::Answer, Error> {
         let bytes = query_bytes(&query, span, is_stale).map_err(Error::unreadable)?;
         drop(query);
-        self.running.router.route::<ShardQuery<S::Query>>(bytes).await
+        self.running.router.route::<Query<S>>(bytes).await
     }
 
     async fn known_map(&self) -> Result<Arc<Map>, Error> {
@@ -200,7 +214,7 @@ impl<S: Partition> Partitions<S> {
 
 impl<S: Partition> Clone for Partitions<S> {
     fn clone(&self) -> Self {
-        Self { running: self.running.clone() }
+        self.with_type()
     }
 }
 

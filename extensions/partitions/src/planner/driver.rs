@@ -13,7 +13,6 @@ use crate::context::HostContext;
 use crate::error::Error;
 use crate::map::Map;
 use crate::map::change::Change;
-use crate::partition::Partition;
 use crate::planner::decide;
 use crate::planner::decision::{Action, Decisions};
 use crate::planner::history::{History, Subject};
@@ -27,7 +26,7 @@ use crate::timer::sleep_until;
 const ACTIONS_SHOWN_MAX: usize = 16;
 
 /// Runs a round in each interval in which this host leads the map, and at the end of a recovery.
-pub(crate) async fn run<S: Partition>(router: Arc<Router<S>>) {
+pub(crate) async fn run(router: Arc<Router>) {
     let (context, config) = (&*router.context, &router.context.config.planner);
     let (mut driver, mut round_at) = (None, context.after(config.interval));
     loop {
@@ -53,7 +52,7 @@ pub(crate) async fn run<S: Partition>(router: Arc<Router<S>>) {
 }
 
 /// Returns true as soon as a recovery ends, and false at `deadline` or when the partitions stop.
-async fn has_recovery_ended<S: Partition>(context: &HostContext<S>, deadline: Time) -> bool {
+async fn has_recovery_ended(context: &HostContext, deadline: Time) -> bool {
     matches!(context.map_where(deadline, Map::is_recovering).await, Ok(Some(_)))
         && matches!(context.map_where(deadline, |map| !map.is_recovering()).await, Ok(Some(_)))
 }
@@ -67,7 +66,7 @@ struct Driver {
 }
 
 impl Driver {
-    async fn run_round<S: Partition>(&mut self, router: &Router<S>) {
+    async fn run_round(&mut self, router: &Router) {
         let (context, config) = (&*router.context, &router.context.config.planner);
         let Ok((map, report)) = collect(router, config.needs_sizes()).await else { return };
         self.history.observe(&report);
@@ -123,12 +122,7 @@ impl Driver {
 }
 
 /// Completes a transfer, or records another action in the map, where the reconcilers find it.
-async fn execute<S: Partition>(
-    router: &Router<S>,
-    map: &Map,
-    report: &Report,
-    action: Action,
-) -> Result<(), Error> {
+async fn execute(router: &Router, map: &Map, report: &Report, action: Action) -> Result<(), Error> {
     let context = &*router.context;
     match action {
         Action::ReplaceHost(host) => context.change(Change::Drain(host)).await,

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 use crate::key::Key;
-use crate::partition::Partition;
 use crate::router::Router;
 use crate::rpc::procedure::Procedure;
 use crate::shard::size::split_key;
@@ -14,12 +13,12 @@ use crate::shard::size::split_key;
 #[derive(Serialize, Deserialize)]
 pub(crate) struct TakeLeadership(GroupId);
 
-impl<S: Partition> Procedure<S> for TakeLeadership {
+impl Procedure for TakeLeadership {
     const ID: u16 = 41;
 
     type Output = ();
 
-    async fn serve(self, router: &Router<S>) -> Result<(), Error> {
+    async fn serve(self, router: &Router) -> Result<(), Error> {
         let (context, Self(group)) = (&*router.context, self);
         if context.leads(group) {
             return Ok(());
@@ -33,11 +32,7 @@ impl<S: Partition> Procedure<S> for TakeLeadership {
 }
 
 /// Transfers the leadership of `group` to the host `to`.
-pub(crate) async fn transfer_leader<S: Partition>(
-    router: &Router<S>,
-    group: GroupId,
-    to: NodeId,
-) -> Result<(), Error> {
+pub(crate) async fn transfer_leader(router: &Router, group: GroupId, to: NodeId) -> Result<(), Error> {
     let context = &*router.context;
     let deadline = context.after(context.config.request_deadline);
     match router.call(to, TakeLeadership(group), deadline).await {
@@ -50,12 +45,12 @@ pub(crate) async fn transfer_leader<S: Partition>(
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ChooseSplitKey(pub(super) GroupId);
 
-impl<S: Partition> Procedure<S> for ChooseSplitKey {
+impl Procedure for ChooseSplitKey {
     const ID: u16 = 42;
 
     type Output = Option<Key>;
 
-    async fn serve(self, router: &Router<S>) -> Result<Option<Key>, Error> {
+    async fn serve(self, router: &Router) -> Result<Option<Key>, Error> {
         let (context, Self(group)) = (&*router.context, self);
         let replica = context.replica(group).ok_or_else(|| no_replica(context.id, group))?;
         split_key(&replica).await

@@ -9,16 +9,12 @@ use crate::error::Error;
 use crate::map::Map;
 use crate::map::change::Change;
 use crate::map::placement::Stage;
-use crate::partition::Partition;
 use crate::reconciler::take_step;
 use crate::shard::transfer::Step;
 
 /// Reports the bootstrap as complete once every initial member has applied an entry. A member without an entry needs a response from
 /// every other member, so the failure of another member would cost the group 2 members.
-pub(super) async fn report_bootstrapped<S: Partition>(
-    context: &HostContext<S>,
-    group: GroupId,
-) -> Result<(), Error> {
+pub(super) async fn report_bootstrapped(context: &HostContext, group: GroupId) -> Result<(), Error> {
     let map = context.latest.get();
     let Some(placement) = map.placement(group) else { return Ok(()) };
     if !context.presence(group).has_begun {
@@ -33,7 +29,7 @@ pub(super) async fn report_bootstrapped<S: Partition>(
 }
 
 /// Replaces a bootstrapping group if an initial member does not run it, and a majority of its hosts does.
-pub(super) async fn replace<S: Partition>(context: &HostContext<S>, group: GroupId) -> Result<(), Error> {
+pub(super) async fn replace(context: &HostContext, group: GroupId) -> Result<(), Error> {
     let map = context.latest.get();
     let Some(placement) = map.placement(group) else { return Ok(()) };
     let initial_members =
@@ -53,11 +49,7 @@ pub(super) async fn replace<S: Partition>(context: &HostContext<S>, group: Group
 /// Fails while any of `hosts` is unreachable and not draining. The new group of a split gets no keys before all its hosts are voters, so
 /// bootstrapping without a host gains nothing. It is also a risk: a bootstrapped group is never abandoned, even if it loses its majority.
 /// A draining host is exempt, because its replica can move only after the bootstrap.
-async fn check_hosts_reachable<S: Partition>(
-    context: &HostContext<S>,
-    map: &Map,
-    hosts: &[NodeId],
-) -> Result<(), Error> {
+async fn check_hosts_reachable(context: &HostContext, map: &Map, hosts: &[NodeId]) -> Result<(), Error> {
     let reachable = context.hosts_where(hosts, GroupId::ZERO, |_| true).await;
     match hosts.iter().find(|host| !reachable.contains(host) && !map.is_draining(**host)) {
         Some(host) => Err(Error::unavailable(format!("host {host} does not respond; start it, or drain it"))),
@@ -66,7 +58,7 @@ async fn check_hosts_reachable<S: Partition>(
 }
 
 /// Makes an initial partition serve its span, and reports that to the map.
-pub(super) async fn open<S: Partition>(context: &HostContext<S>, group: GroupId) -> Result<(), Error> {
+pub(super) async fn open(context: &HostContext, group: GroupId) -> Result<(), Error> {
     let map = context.latest.get();
     let partition =
         map.partition_in(group).filter(|_| map.stage(group) == Some(Stage::Opening) && !map.is_recovering());

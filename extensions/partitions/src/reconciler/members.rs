@@ -1,8 +1,8 @@
 //! Replica moves: changes a group's membership to match the map, one change at a time. New replicas become voters before old replicas
 //! are removed.
 
-use consensus_api::{GroupId, Membership, NodeId, StateMachine};
-use node::{Node, StoreRefusal};
+use consensus_api::{GroupId, Membership, NodeId};
+use node::{AnyNode, StoreRefusal};
 
 use crate::context::HostContext;
 use crate::error::Error;
@@ -11,7 +11,6 @@ use crate::map::change::Change;
 use crate::map::machine::VERSION;
 use crate::map::placement::Placement;
 use crate::mutation::mutated;
-use crate::partition::Partition;
 use crate::reconciler::take_step;
 use crate::rpc::message::Presence;
 use crate::shard::transfer::Step;
@@ -45,11 +44,7 @@ pub(super) fn steps(map: &Map, group: GroupId, members: &Membership) -> Vec<Memb
 
 /// Changes the membership until it matches the map. Both are read again before each change, so a paused leader makes at most one stale
 /// change, which the reconciler's next periodic audit reverts.
-pub(super) async fn reconcile<S: Partition, M: StateMachine>(
-    context: &HostContext<S>,
-    group: GroupId,
-    replica: &Node<M>,
-) -> Result<(), Error> {
+pub(super) async fn reconcile(context: &HostContext, group: GroupId, replica: &AnyNode) -> Result<(), Error> {
     while context.leads(group) {
         let map = context.current_map().await?;
         let members = replica.members().await?;
@@ -105,8 +100,8 @@ pub(super) async fn reconcile<S: Partition, M: StateMachine>(
 
 /// Returns a member that the group rejects because its `StoreId` differs from the recorded id. Confirms this with the host, because late
 /// frames from a removed replica are rejected in the same way.
-async fn member_with_lost_log<S: Partition>(
-    context: &HostContext<S>,
+async fn member_with_lost_log(
+    context: &HostContext,
     group: GroupId,
     members: &Membership,
     refusals: &[StoreRefusal],
@@ -125,8 +120,8 @@ async fn member_with_lost_log<S: Partition>(
 }
 
 /// Returns the first step whose host is ready. A host cannot be reached before group 0 has its address, so it is added there without a probe.
-async fn first_possible<S: Partition>(
-    context: &HostContext<S>,
+async fn first_possible(
+    context: &HostContext,
     map: &Map,
     group: GroupId,
     steps: &[MemberStep],
@@ -158,10 +153,10 @@ fn is_ready(presence: Presence, map: &Map, group: GroupId) -> bool {
     knows_the_move && (presence.runs || group == GroupId::ZERO)
 }
 
-async fn change<M: StateMachine>(
+async fn change(
     map: &Map,
     group: GroupId,
-    replica: &Node<M>,
+    replica: &AnyNode,
     members: &Membership,
     step: MemberStep,
 ) -> Result<(), Error> {
@@ -185,10 +180,10 @@ async fn change<M: StateMachine>(
 
 /// Reports progress, after which hosts remove their logs, if `members` is still the membership. An engine may use an uncommitted
 /// membership, so a barrier entry is committed first.
-async fn report<S: Partition, M: StateMachine>(
-    context: &HostContext<S>,
+async fn report(
+    context: &HostContext,
     group: GroupId,
-    replica: &Node<M>,
+    replica: &AnyNode,
     members: &Membership,
     progress: Change,
 ) -> Result<(), Error> {

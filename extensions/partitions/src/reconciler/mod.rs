@@ -14,7 +14,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::{GroupId, Payload, Time};
+use consensus_api::{GroupId, Time};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
@@ -23,9 +23,9 @@ use crate::context::HostContext;
 use crate::error::Error;
 use crate::map::Map;
 use crate::map::placement::Stage;
-use crate::partition::Partition;
+use crate::routed::EncodedStep;
 use crate::router::Router;
-use crate::shard::request::{ShardCommand, step_bytes};
+use crate::shard::request::step_bytes;
 use crate::shard::transfer::{Progress, Step};
 use crate::timer::unless;
 
@@ -96,7 +96,7 @@ impl Job {
         jobs
     }
 
-    async fn execute<S: Partition>(self, router: Arc<Router<S>>) -> Result<(), Error> {
+    async fn execute(self, router: Arc<Router>) -> Result<(), Error> {
         let context = &*router.context;
         match self {
             Self::Bootstrap(group) => bootstrap::report_bootstrapped(context, group).await,
@@ -104,7 +104,7 @@ impl Job {
             Self::Open(group) => bootstrap::open(context, group).await,
             Self::Split(group) => split::run(&router, group).await,
             Self::Members(GroupId::ZERO) => {
-                members::reconcile(context, GroupId::ZERO, &context.map_replica()).await
+                members::reconcile(context, GroupId::ZERO, &context.map_replica().erased()).await
             }
             Self::Members(group) => {
                 let replica =
@@ -127,8 +127,8 @@ impl fmt::Display for Job {
 }
 
 /// The task that runs the jobs of the groups that this host leads.
-pub(crate) struct Reconciler<S: Partition> {
-    router: Arc<Router<S>>,
+pub(crate) struct Reconciler {
+    router: Arc<Router>,
     /// The pending jobs, each with the earliest time of its next attempt.
     pending_jobs: BTreeMap<Job, Time>,
     running: BTreeSet<Job>,
@@ -137,8 +137,8 @@ pub(crate) struct Reconciler<S: Partition> {
     last_errors: BTreeMap<Job, Error>,
 }
 
-impl<S: Partition> Reconciler<S> {
-    pub(crate) fn new(router: Arc<Router<S>>) -> Self {
+impl Reconciler {
+    pub(crate) fn new(router: Arc<Router>) -> Self {
         let (pending_jobs, running, last_errors) = Default::default();
         Self { router, pending_jobs, running, work: FuturesUnordered::new(), last_errors }
     }
@@ -254,12 +254,7 @@ impl<S: Partition> Reconciler<S> {
 }
 
 /// Proposes a step through the local replica of `group`.
-async fn take_step<S: Partition>(
-    context: &HostContext<S>,
-    group: GroupId,
-    step: Step,
-) -> Result<Progress, Error> {
-    let shard_command =
-        step_bytes(&step).and_then(ShardCommand::<S::Command>::decode).map_err(Error::unreadable)?;
-    context.execute(group, shard_command).await?.into_progress()
+async fn take_step(context: &HostContext, group: GroupId, step: Step) -> Result<Progress, Error> {
+    let step = step_bytes(&step).map_err(Error::unreadable)?;
+    context.execute(group, EncodedStep(step)).await?.into_progress()
 }

@@ -11,7 +11,6 @@ use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
-use crate::partition::Partition;
 use crate::router::Router;
 use crate::rpc::procedure::Procedure;
 use crate::timer::sleep;
@@ -26,11 +25,11 @@ pub(crate) struct LostLogs {
     groups: Vec<GroupId>,
 }
 
-impl<S: Partition> Procedure<S> for LostLogs {
+impl Procedure for LostLogs {
     const ID: u16 = 1;
     type Output = ();
 
-    async fn serve(self, router: &Router<S>) -> Result<(), Error> {
+    async fn serve(self, router: &Router) -> Result<(), Error> {
         let context = &*router.context;
         if context.latest.get().has_host(self.host) {
             context
@@ -41,7 +40,7 @@ impl<S: Partition> Procedure<S> for LostLogs {
 }
 
 /// Reports the refused replicas of this host to the other hosts of their groups, at an interval.
-pub(crate) async fn report_lost_logs<S: Partition>(router: Arc<Router<S>>) {
+pub(crate) async fn report_lost_logs(router: Arc<Router>) {
     let context = &*router.context;
     loop {
         sleep(&*context.clock, context.config.probe_timeout).await;

@@ -7,20 +7,19 @@ use bytes::Bytes;
 use consensus_api::{Failure, GroupId, Index};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
-use node::{Node, ReadLevel};
+use node::ReadLevel;
 
 use crate::chunks::divide;
+use crate::erased::Replica;
 use crate::error::Error;
 use crate::key::{Key, KeyRange};
 use crate::map::Split;
 use crate::map::change::Change;
 use crate::map::placement::Stage;
 use crate::mutation::mutated;
-use crate::partition::Partition;
 use crate::reconciler::take_step;
 use crate::router::Router;
-use crate::shard::Shard;
-use crate::shard::contents::{Contents, Source};
+use crate::shard::contents::{AnyShard, Contents, Source};
 use crate::shard::transfer::{Manifest, Progress, Step, chunk_capacity};
 use crate::span::Span;
 
@@ -28,7 +27,7 @@ use crate::span::Span;
 const LOCAL: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 
 /// Runs the remaining steps of the split of `group`.
-pub(super) async fn run<S: Partition>(router: &Router<S>, group: GroupId) -> Result<(), Error> {
+pub(super) async fn run(router: &Router, group: GroupId) -> Result<(), Error> {
     let (context, map) = (&*router.context, router.context.latest.get());
     let Some(partition) = map.partition_in(group) else { return Ok(()) };
     // A bootstrapping group may still be abandoned, which would lose the half.
@@ -58,9 +57,9 @@ pub(super) async fn run<S: Partition>(router: &Router<S>, group: GroupId) -> Res
 }
 
 /// Opens the bootstrapped group `to` with the keys `span` of a local replica whose state no longer changes. Does nothing if `to` is open.
-pub(crate) async fn copy_to<S: Partition>(
-    router: &Router<S>,
-    source: &Node<Shard<S>>,
+pub(crate) async fn copy_to(
+    router: &Router,
+    source: &Replica,
     span: &Span,
     to: GroupId,
 ) -> Result<(), Error> {
@@ -68,9 +67,9 @@ pub(crate) async fn copy_to<S: Partition>(
 }
 
 /// The transfer of the keys `span` from the local `replica` to `new_group`.
-struct Transfer<'a, S: Partition> {
-    router: &'a Router<S>,
-    replica: &'a Node<Shard<S>>,
+struct Transfer<'a> {
+    router: &'a Router,
+    replica: &'a Replica,
     source: Source,
     span: &'a Span,
     new_group: GroupId,
@@ -79,7 +78,7 @@ struct Transfer<'a, S: Partition> {
 /// A step with a chunk, and the response of a group that has accepted the chunk.
 type Delivery = (Step, Progress);
 
-impl<S: Partition> Transfer<'_, S> {
+impl Transfer<'_> {
     /// Sends the responses, and then the keys. Returns `Ok` only once the new group has opened.
     async fn run(&self) -> Result<(), Error> {
         let (source, span, chunk_bytes) = (self.source, self.span.clone(), self.chunk_bytes());
@@ -154,7 +153,7 @@ impl<S: Partition> Transfer<'_, S> {
     /// state of a key does not fit into a command.
     async fn read_page(&self, range: KeyRange, version: u32) -> Result<(Vec<Delivery>, Option<Key>), Error> {
         let (source, chunk_bytes, start) = (self.source, self.chunk_bytes(), range.start.clone());
-        let read = move |shard: &Shard<S>| shard.page(source, range, chunk_bytes);
+        let read = move |shard: &dyn AnyShard| shard.page(source, range, chunk_bytes);
         let page = self.replica.read_at(LOCAL, read).await?;
         let page = page.map_err(|it| self.unreadable(&it))?;
         let (command, version, next) =

@@ -10,7 +10,6 @@ use crate::map::placement::Stage;
 use crate::map::recovery::RecoveryStep;
 use crate::map::{Map, MapEntry};
 use crate::mutation::mutated;
-use crate::partition::Partition;
 use crate::recovery::analysis::{self, Holdings};
 use crate::recovery::plan::RecoveryPlan;
 use crate::recovery::procedures::{BootstrapMap, CopyKeys};
@@ -31,7 +30,7 @@ pub(crate) struct Preparation {
 }
 
 /// Surveys the live hosts, and plans the recovery. Changes nothing.
-pub(crate) async fn prepare<S: Partition>(router: &Router<S>, lost: &[NodeId]) -> Result<Preparation, Error> {
+pub(crate) async fn prepare(router: &Router, lost: &[NodeId]) -> Result<Preparation, Error> {
     let context = &*router.context;
     let map = newest_map(router, lost).await?;
     let survey = Survey::take(router, &map, lost, false).await?;
@@ -51,7 +50,7 @@ pub(crate) async fn prepare<S: Partition>(router: &Router<S>, lost: &[NodeId]) -
 }
 
 /// Executes a recovery, unless it would lose more than `accepted` announces.
-pub(crate) async fn execute<S: Partition>(router: &Router<S>, accepted: &RecoveryPlan) -> Result<(), Error> {
+pub(crate) async fn execute(router: &Router, accepted: &RecoveryPlan) -> Result<(), Error> {
     let Preparation { plan, first_map, freezes } = prepare(router, &accepted.lost).await?;
     if let Some(loss) = accepted.unannounced_loss(&plan) {
         return Err(Error::refused(format!("{loss}, which the plan does not announce; plan again")));
@@ -73,13 +72,13 @@ pub(crate) async fn execute<S: Partition>(router: &Router<S>, accepted: &Recover
 }
 
 /// A recovery in progress.
-struct Recovery<'a, S: Partition> {
-    router: &'a Router<S>,
+struct Recovery<'a> {
+    router: &'a Router,
     /// The plan that the operator has accepted.
     plan: &'a RecoveryPlan,
 }
 
-impl<S: Partition> Recovery<'_, S> {
+impl Recovery<'_> {
     async fn run(&self, first_map: Option<(NodeId, Map)>, freezes: Vec<RecoveryStep>) -> Result<(), Error> {
         let context = &*self.router.context;
         let mut attempts = context.attempts();

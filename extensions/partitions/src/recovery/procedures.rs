@@ -6,16 +6,15 @@ use node::{Node, ReadLevel};
 use serde::{Deserialize, Serialize};
 
 use crate::context::HostContext;
+use crate::erased::Replica;
 use crate::error::Error;
 use crate::gossip::fetch_map;
 use crate::map::Map;
 use crate::map::machine::MapMachine;
 use crate::map::placement::Stage;
-use crate::partition::Partition;
 use crate::reconciler::split::copy_to;
 use crate::router::Router;
 use crate::rpc::procedure::Procedure;
-use crate::shard::Shard;
 use crate::span::Span;
 use crate::timer::sleep;
 
@@ -30,11 +29,11 @@ pub(crate) struct FindResponding {
     pub(super) hosts: Vec<NodeId>,
 }
 
-impl<S: Partition> Procedure<S> for FindResponding {
+impl Procedure for FindResponding {
     const ID: u16 = 2;
     type Output = Option<NodeId>;
 
-    async fn serve(self, router: &Router<S>) -> Result<Option<NodeId>, Error> {
+    async fn serve(self, router: &Router) -> Result<Option<NodeId>, Error> {
         let context = &*router.context;
         let end = context.after(context.config.probe_timeout * SILENCE_TIMEOUTS);
         while !self.hosts.is_empty() && context.clock.now() < end {
@@ -78,12 +77,12 @@ pub(crate) struct DescribeReplicas {
     pub(super) is_linearizable: bool,
 }
 
-impl<S: Partition> Procedure<S> for DescribeReplicas {
+impl Procedure for DescribeReplicas {
     const ID: u16 = 3;
     /// The replicas in ascending order, and the first group of the next page.
     type Output = (Vec<(GroupId, Description)>, Option<GroupId>);
 
-    async fn serve(self, router: &Router<S>) -> Result<Self::Output, Error> {
+    async fn serve(self, router: &Router) -> Result<Self::Output, Error> {
         let context = &*router.context;
         if context.latest.get().epoch() < self.epoch {
             fetch_map(context, self.caller, context.latest.get().epoch()).await;
@@ -137,10 +136,10 @@ async fn describe_map(map: &Map, replica: &Node<MapMachine>) -> Result<ReplicaSt
     Ok(ReplicaState { is_current: epoch > 0 && Map::generation_of(epoch) == map.generation(), ..state })
 }
 
-async fn describe_shard<S: Partition>(
-    context: &HostContext<S>,
+async fn describe_shard(
+    context: &HostContext,
     map: &Map,
-    replica: &Node<Shard<S>>,
+    replica: &Replica,
     is_linearizable: bool,
 ) -> Result<ReplicaState, consensus_api::Error> {
     let (state, group) = (describe_log(replica).await?, replica.group());
@@ -155,11 +154,11 @@ async fn describe_shard<S: Partition>(
 #[derive(Serialize, Deserialize)]
 pub(crate) struct BootstrapMap(pub(super) Map);
 
-impl<S: Partition> Procedure<S> for BootstrapMap {
+impl Procedure for BootstrapMap {
     const ID: u16 = 4;
     type Output = ();
 
-    async fn serve(self, router: &Router<S>) -> Result<(), Error> {
+    async fn serve(self, router: &Router) -> Result<(), Error> {
         let (context, generation) = (&*router.context, self.0.generation());
         if generation > Map::GENERATIONS_MAX {
             return Err(Error::refused(
@@ -182,11 +181,11 @@ pub(crate) struct CopyKeys {
     pub(super) to: GroupId,
 }
 
-impl<S: Partition> Procedure<S> for CopyKeys {
+impl Procedure for CopyKeys {
     const ID: u16 = 5;
     type Output = ();
 
-    async fn serve(self, router: &Router<S>) -> Result<(), Error> {
+    async fn serve(self, router: &Router) -> Result<(), Error> {
         let (context, Self { from, span, to }) = (&*router.context, self);
         let gone = || Error::unavailable(format!("host {} has no replica of group {from}", context.id));
         // After a restart, the replica has to apply its log again.

@@ -12,7 +12,6 @@ use crate::gossip::fetch_map;
 use crate::map::Map;
 use crate::map::placement::{Placement, Stage};
 use crate::mutation::mutated;
-use crate::partition::Partition;
 use crate::recovery::procedures::{
     DescribeReplicas, Description, FindResponding, ReplicaState, SILENCE_TIMEOUTS,
 };
@@ -30,7 +29,7 @@ pub(super) struct Survey {
 }
 
 /// Returns the newest map of all live hosts. Fails unless exactly the `lost` hosts of that map do not respond.
-pub(super) async fn newest_map<S: Partition>(router: &Router<S>, lost: &[NodeId]) -> Result<Arc<Map>, Error> {
+pub(super) async fn newest_map(router: &Router, lost: &[NodeId]) -> Result<Arc<Map>, Error> {
     let context = &*router.context;
     let mut asked: BTreeSet<NodeId> = lost.iter().copied().chain([context.id]).collect();
     let deadline = context.after(context.config.request_deadline);
@@ -69,7 +68,7 @@ pub(super) async fn newest_map<S: Partition>(router: &Router<S>, lost: &[NodeId]
 }
 
 /// Fetches a newer map from `host`, with several attempts. Returns true if the host has responded.
-async fn responds<S: Partition>(context: &HostContext<S>, host: NodeId) -> bool {
+async fn responds(context: &HostContext, host: NodeId) -> bool {
     let deadline = context.after(context.config.probe_timeout * SILENCE_TIMEOUTS);
     while !fetch_map(context, host, context.latest.get().epoch()).await {
         if context.clock.now() >= deadline {
@@ -82,8 +81,8 @@ async fn responds<S: Partition>(context: &HostContext<S>, host: NodeId) -> bool 
 
 impl Survey {
     /// Asks every live host of `map` for its replicas, once that host has applied `map`.
-    pub(super) async fn take<S: Partition>(
-        router: &Router<S>,
+    pub(super) async fn take(
+        router: &Router,
         map: &Map,
         lost: &[NodeId],
         is_linearizable: bool,

@@ -2,10 +2,12 @@
 
 use bytes::Bytes;
 use client::Permission;
+use consensus_api::Payload;
 use futures::future::BoxFuture;
 
 use crate::error::Error;
 use crate::partition::Partition;
+use crate::shard::request::encode_with_header;
 
 /// The reason for refusing a [`HostChannel`](crate::HostChannel)'s request on a host whose policy serves none.
 pub(crate) const NO_CALLS: &str = "the host serves only commands and queries";
@@ -33,5 +35,35 @@ pub trait ClientPolicy<S: Partition>: Send + Sync + 'static {
     #[doc(hidden)]
     fn call(&self, _request: Bytes) -> BoxFuture<'_, Result<Bytes, Error>> {
         Box::pin(async { Err(Error::refused(NO_CALLS)) })
+    }
+}
+
+/// A [`ClientPolicy`] that works on encoded commands.
+pub(crate) trait AnyPolicy: Send + Sync {
+    fn permission(&self, command: Bytes) -> Permission;
+
+    fn rewrite(&self, command: Bytes, granted: Permission) -> Result<Bytes, Error>;
+
+    fn settings(&self) -> Bytes;
+
+    fn call(&self, request: Bytes) -> BoxFuture<'_, Result<Bytes, Error>>;
+}
+
+impl<S: Partition> AnyPolicy for Box<dyn ClientPolicy<S>> {
+    fn permission(&self, command: Bytes) -> Permission {
+        S::Command::decode(command).map_or(Permission::Write, |command| (**self).permission(&command))
+    }
+
+    fn rewrite(&self, command: Bytes, granted: Permission) -> Result<Bytes, Error> {
+        let command = S::Command::decode(command).map_err(Error::unreadable)?;
+        encode_with_header(&[], &(**self).rewrite(command, granted)).map_err(Error::unreadable)
+    }
+
+    fn settings(&self) -> Bytes {
+        (**self).settings()
+    }
+
+    fn call(&self, request: Bytes) -> BoxFuture<'_, Result<Bytes, Error>> {
+        (**self).call(request)
     }
 }

@@ -5,18 +5,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::{Extension, Permission};
-use consensus_api::{ClusterId, Payload, Raw, Time};
+use consensus_api::{ClusterId, Raw, Time};
 use tokio::sync::Mutex;
 
+use crate::erased::RequestKind;
 use crate::error::Error;
-use crate::handle::Partitions;
+use crate::handle::AnyPartitions;
 use crate::map::Map;
 use crate::map_replica::HealthCheck;
-use crate::partition::Partition;
-use crate::remote::policy::{ClientPolicy, NO_CALLS};
+use crate::remote::policy::{AnyPolicy, NO_CALLS};
 use crate::remote::protocol::{Addresses, Description, Operation, Request, Response};
-use crate::server::encoded;
-use crate::shard::request::{ShardCommand, ShardQuery, command_bytes, encode_with_header, query_bytes};
+use crate::shard::request::{command_bytes, encoded, query_bytes};
 
 /// Lower bound of the size limit of a command or a query. The limit of the log does not apply to queries.
 const PAYLOAD_BYTES_MIN: usize = 64 << 10;
@@ -26,17 +25,17 @@ const ENVELOPE_BYTES: usize = 2 * Map::CUT_BYTES_MAX + 256;
 const ADDRESSES_MAX_AGE: Duration = Duration::from_secs(1);
 
 /// The extension of a host's client listener that serves [`RemotePartitions`](crate::RemotePartitions).
-pub(crate) struct Service<S: Partition> {
-    partitions: Partitions<S>,
-    policy: Option<Box<dyn ClientPolicy<S>>>,
+pub(crate) struct Service {
+    partitions: AnyPartitions,
+    policy: Option<Box<dyn AnyPolicy>>,
     /// The addresses from the last health check, and their expiry. Locked during a check.
     addresses: Mutex<(Addresses, Time)>,
     /// The check that reports the listener. The map's replica runs the check for as long as this service exists.
     _health_check: Option<Arc<HealthCheck>>,
 }
 
-impl<S: Partition> Service<S> {
-    pub(crate) fn new(partitions: Partitions<S>, policy: Option<Box<dyn ClientPolicy<S>>>) -> Self {
+impl Service {
+    pub(crate) fn new(partitions: AnyPartitions, policy: Option<Box<dyn AnyPolicy>>) -> Self {
         Self { partitions, policy, addresses: Mutex::default(), _health_check: None }
     }
 
@@ -80,15 +79,15 @@ impl<S: Partition> Service<S> {
             Operation::Addresses => encoded(&self.addresses().await, false),
             Operation::Query { is_stale, span, query } => {
                 let bytes = query_bytes(&Raw(query), span.as_ref(), is_stale).map_err(Error::unreadable)?;
-                encoded(&router.route::<ShardQuery<S::Query>>(bytes).await?, false)
+                router.route_encoded(RequestKind::Query, bytes).await
             }
             Operation::Command(command) => {
                 let bytes =
                     command_bytes(&Raw(self.rewrite(command, granted)?)).map_err(Error::unreadable)?;
-                encoded(&router.route::<ShardCommand<S::Command>>(bytes).await?, true)
+                router.route_encoded(RequestKind::Command, bytes).await
             }
             Operation::CommandOnce { id, command } => {
-                encoded(&router.propose_once(id, &self.rewrite(command, granted)?).await?, true)
+                router.propose_once(id, &self.rewrite(command, granted)?).await
             }
             Operation::Call(request) => match &self.policy {
                 Some(policy) => policy.call(request).await,
@@ -100,14 +99,13 @@ impl<S: Partition> Service<S> {
     /// Returns the permission that an encoded command requires. A command that does not decode is refused later.
     fn permission_of(&self, command: &Bytes) -> Permission {
         let Some(policy) = &self.policy else { return Permission::Write };
-        S::Command::decode(command.clone()).map_or(Permission::Write, |command| policy.permission(&command))
+        policy.permission(command.clone())
     }
 
     /// Applies the policy to an encoded command.
     fn rewrite(&self, command: Bytes, granted: Permission) -> Result<Bytes, Error> {
         let Some(policy) = &self.policy else { return Ok(command) };
-        let command = S::Command::decode(command).map_err(Error::unreadable)?;
-        encode_with_header(&[], &policy.rewrite(command, granted)).map_err(Error::unreadable)
+        policy.rewrite(command, granted)
     }
 
     /// Describes this host. Fails at once if the host cannot route requests.
@@ -143,7 +141,7 @@ impl<S: Partition> Service<S> {
     }
 }
 
-impl<S: Partition> Extension for Service<S> {
+impl Extension for Service {
     type Request = Request;
 
     fn request_bytes_max(&self) -> usize {

@@ -5,14 +5,15 @@ use std::sync::Arc;
 
 use client::{ClientAccess, ClientListener, ClientListenerConfig};
 use consensus_api::GroupId;
+use node::Erased;
 use tokio::net::{TcpListener, ToSocketAddrs};
 
 use crate::admin::service::AdminService;
 use crate::error::Error;
-use crate::handle::Partitions;
+use crate::handle::{AnyPartitions, Partitions};
 use crate::map_replica::HealthCheck;
 use crate::partition::Partition;
-use crate::remote::policy::ClientPolicy;
+use crate::remote::policy::{AnyPolicy, ClientPolicy};
 use crate::remote::service::Service;
 
 impl<S: Partition> Partitions<S> {
@@ -52,7 +53,7 @@ impl<S: Partition> Partitions<S> {
     /// # Errors
     /// [`Error::Refused`] if the listener belongs to another host.
     pub fn serve(&self, listener: &ClientListener) -> Result<(), Error> {
-        self.add_to(listener, None)
+        self.with_type::<Erased>().add_to(listener, None)
     }
 
     /// Serves remote clients like [`serve`](Self::serve), and applies `policy` to their commands.
@@ -60,14 +61,13 @@ impl<S: Partition> Partitions<S> {
     /// # Errors
     /// As for [`serve`](Self::serve).
     pub fn serve_with(&self, listener: &ClientListener, policy: impl ClientPolicy<S>) -> Result<(), Error> {
-        self.add_to(listener, Some(Box::new(policy)))
+        let policy: Box<dyn ClientPolicy<S>> = Box::new(policy);
+        self.with_type::<Erased>().add_to(listener, Some(Box::new(policy)))
     }
+}
 
-    fn add_to(
-        &self,
-        listener: &ClientListener,
-        policy: Option<Box<dyn ClientPolicy<S>>>,
-    ) -> Result<(), Error> {
+impl AnyPartitions {
+    fn add_to(&self, listener: &ClientListener, policy: Option<Box<dyn AnyPolicy>>) -> Result<(), Error> {
         let ((cluster, host), own_cluster) =
             (listener.member(), self.context().map_replica().cluster().clone());
         if (cluster, host) != (&own_cluster, self.id()) {
@@ -79,7 +79,7 @@ impl<S: Partition> Partitions<S> {
         let (map, shards) = (self.clone(), self.clone());
         listener
             .add_managed_groups(move |group| (group == GroupId::ZERO).then(|| map.context().map_replica()));
-        listener.add_managed_groups(move |group| shards.context().replica(group));
+        listener.add_managed_groups(move |group| Some(shards.context().replica(group)?.erased()));
         listener.add_extension(AdminService(self.clone()));
         let health_check: Arc<HealthCheck> = Arc::new(listener.health_check());
         self.context().map_replica_mut().add_health_check(&health_check);

@@ -8,7 +8,6 @@ use futures::future::join_all;
 
 use crate::error::Error;
 use crate::map::Map;
-use crate::partition::Partition;
 use crate::report::assemble::{Responses, assemble};
 use crate::report::sample::{Page, Sample};
 use crate::report::{HostState, Report};
@@ -20,10 +19,7 @@ const PAGE_TIMEOUTS: u32 = 4;
 const REPLICAS_MAX: usize = 2 * Map::PARTITIONS_MAX;
 
 /// Returns a report, and the map that it describes. Measuring a size may take a snapshot, so `with_sizes` can omit the sizes.
-pub(crate) async fn collect<S: Partition>(
-    router: &Router<S>,
-    with_sizes: bool,
-) -> Result<(Arc<Map>, Report), Error> {
+pub(crate) async fn collect(router: &Router, with_sizes: bool) -> Result<(Arc<Map>, Report), Error> {
     let context = &*router.context;
     let hosts: Vec<NodeId> =
         context.known_map(context.after(context.config.request_deadline)).await?.hosts().collect();
@@ -47,11 +43,7 @@ pub(crate) async fn collect<S: Partition>(
 }
 
 /// Returns all pages of a host as one page, or the state of a host that does not send them.
-async fn sample_host<S: Partition>(
-    router: &Router<S>,
-    host: NodeId,
-    with_sizes: bool,
-) -> Result<Page, HostState> {
+async fn sample_host(router: &Router, host: NodeId, with_sizes: bool) -> Result<Page, HostState> {
     let context = &*router.context;
     // Every release responds to a probe, and does so on the control lane.
     context.presence_at(host, GroupId::ZERO).await.ok_or(HostState::Unreachable)?;

@@ -8,16 +8,15 @@ use std::time::Duration;
 use consensus_api::{Generation, GroupId, Index, NodeId, Role};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use node::{Node, ReadLevel, Status};
+use node::{ReadLevel, Status};
 use serde::{Deserialize, Serialize};
 
 use crate::context::HostContext;
+use crate::erased::Replica;
 use crate::error::Error;
-use crate::partition::Partition;
 use crate::report::ReplicaRole;
 use crate::router::Router;
 use crate::rpc::procedure::Procedure;
-use crate::shard::Shard;
 use crate::shard::size::size_bytes;
 use crate::statistics::{PlannerReport, Requests};
 use crate::timer::{sleep, unless};
@@ -106,14 +105,14 @@ impl ReplicaSample {
     }
 }
 
-impl<S: Partition> Procedure<S> for Sample {
+impl Procedure for Sample {
     const ID: u16 = 40;
 
     type Output = Page;
 
-    async fn serve(self, router: &Router<S>) -> Result<Page, Error> {
+    async fn serve(self, router: &Router) -> Result<Page, Error> {
         let context = &*router.context;
-        let mut replicas: Vec<(GroupId, Node<Shard<S>>)> = {
+        let mut replicas: Vec<(GroupId, Replica)> = {
             let all = context.replicas.read().unwrap_or_else(PoisonError::into_inner);
             let page = all.range(self.first..).take(PAGE_REPLICAS_MAX + 1);
             page.map(|(group, replica)| (*group, replica.clone())).collect()
@@ -150,9 +149,9 @@ impl Page {
 
 /// Reads the stuck locks and the sizes of the replicas that do not follow another leader. Omits the values that take longer than
 /// `probe_timeout`, so that a busy state machine does not hide the state of the others.
-async fn read_states<S: Partition>(
-    context: &HostContext<S>,
-    replicas: &[(GroupId, Node<Shard<S>>)],
+async fn read_states(
+    context: &HostContext,
+    replicas: &[(GroupId, Replica)],
     samples: &mut [ReplicaSample],
     with_sizes: bool,
 ) {
@@ -161,8 +160,7 @@ async fn read_states<S: Partition>(
         |sample: &ReplicaSample| sample.problem.is_none() && sample.leader.is_none_or(|it| it == context.id);
     let selected = replicas.iter().zip(samples).filter(|(_, sample)| is_read(sample));
     let reads = selected.map(|((_, replica), sample)| async move {
-        let locks =
-            replica.read_at(ReadLevel::AtLeast(Index::ZERO), move |shard| shard.state().stuck_locks(wall));
+        let locks = replica.read_at(ReadLevel::AtLeast(Index::ZERO), move |shard| shard.stuck_locks(wall));
         sample.stuck_locks = locks.await.unwrap_or_default();
         if with_sizes {
             sample.bytes = size_bytes(replica, now).await.ok();

@@ -6,7 +6,6 @@
 use consensus_api::{NodeId, Payload, Time};
 
 use crate::error::Error;
-use crate::partition::Partition;
 use crate::router::Router;
 use crate::rpc::message::Kind;
 use crate::shard::request::encode_with_header;
@@ -14,7 +13,7 @@ use crate::shard::request::encode_with_header;
 /// The request of an idempotent RPC. A host may execute a request several times, also after the caller's timeout.
 ///
 /// Register each implementation in `Server::start_procedure`.
-pub(crate) trait Procedure<S: Partition>: Payload {
+pub(crate) trait Procedure: Payload {
     /// The id on the wire. An id is never reused, and a new encoding needs a new id.
     const ID: u16;
 
@@ -22,12 +21,12 @@ pub(crate) trait Procedure<S: Partition>: Payload {
     type Output: Payload;
 
     /// Executes the request on the host of `router`.
-    fn serve(self, router: &Router<S>) -> impl Future<Output = Result<Self::Output, Error>> + Send;
+    fn serve(self, router: &Router) -> impl Future<Output = Result<Self::Output, Error>> + Send;
 }
 
-impl<S: Partition> Router<S> {
+impl Router {
     /// Executes `request` on `host`, which may be this host. Fails with [`Error::Unavailable`] if another host has not responded by `deadline`.
-    pub(crate) async fn call<P: Procedure<S>>(
+    pub(crate) async fn call<P: Procedure>(
         &self,
         host: NodeId,
         request: P,

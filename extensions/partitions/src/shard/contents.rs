@@ -3,16 +3,17 @@
 //! A read of a state in memory delays the commands, so it only takes a snapshot, and returns the slow part as a [`Deferred`].
 
 use bytes::Bytes;
-use consensus_api::{Failure, GroupId, Snapshot};
+use consensus_api::{Failure, GroupId, LogTime, Snapshot, Time};
 
 use crate::chunks::{ChunkReader, chunks_of};
 use crate::image::{Image, Spool};
-use crate::key::KeyRange;
+use crate::key::{Key, KeyRange};
 use crate::partition::Partition;
 use crate::shard::factory::EncodedPage;
 use crate::shard::import::Import;
 use crate::shard::metadata::Metadata;
 use crate::shard::responses::Responses;
+use crate::shard::size::{self, Size};
 use crate::shard::{Shard, Storage};
 use crate::span::Span;
 
@@ -20,7 +21,7 @@ use crate::span::Span;
 pub(crate) struct Deferred<T>(Box<dyn FnOnce() -> Result<T, Failure> + Send>);
 
 impl<T> Deferred<T> {
-    fn of(work: impl FnOnce() -> Result<T, Failure> + Send + 'static) -> Self {
+    pub(super) fn of(work: impl FnOnce() -> Result<T, Failure> + Send + 'static) -> Self {
         Self(Box::new(work))
     }
 
@@ -44,7 +45,7 @@ pub(crate) struct Contents {
     pub(crate) version: u32,
     /// The encoded responses, unless the shard has never had an exactly-once command.
     pub(crate) responses: Option<Bytes>,
-    /// The snapshot of a state in memory, in chunks. A state on disk is read with [`Shard::page`].
+    /// The snapshot of a state in memory, in chunks. A state on disk is read with [`AnyShard::page`].
     pub(crate) snapshot: Option<Deferred<Vec<Bytes>>>,
 }
 
@@ -66,19 +67,70 @@ impl Metadata {
     }
 }
 
-impl<S: Partition> Shard<S> {
+/// The reads of a [`Shard`] that do not name the user's types.
+pub(crate) trait AnyShard {
+    /// Returns the keys of the shard, or `None` until it opens.
+    fn span(&self) -> Option<&Span>;
+
+    /// Returns the version of the user's state machine that the members have agreed on.
+    fn version(&self) -> u32;
+
+    /// Returns [`Partition::stuck_locks`].
+    fn stuck_locks(&self, now: LogTime) -> u64;
+
+    /// Returns the size of the state, or the work that measures it.
+    fn size(&self, now: Time) -> Size;
+
+    /// Returns a key near the middle of the served range, if the range can be split.
+    fn split_key(&self) -> Result<Option<Key>, Failure>;
+
     /// Returns the new group of the sealed half, and the keys from the split key on. The half may end earlier.
-    pub(crate) fn sealed_to(&self) -> Option<(GroupId, Span)> {
+    fn sealed_to(&self) -> Option<(GroupId, Span)>;
+
+    /// Returns the state of the keys `span` in `source`.
+    fn contents(&self, source: Source, span: &Span, chunk_bytes: usize) -> Result<Contents, Failure>;
+
+    /// Returns the first page of `range` in `source`, or `None` if `range` has no key. The state must be on disk.
+    fn page(&self, source: Source, range: KeyRange, bytes_max: usize)
+    -> Result<Option<EncodedPage>, Failure>;
+
+    /// Takes a consistent view of the served keys, and returns the work that writes their image. Returns `None` if the shard serves no keys.
+    fn image(&self, chunk_bytes: usize) -> Result<Option<Deferred<(Image, Spool)>>, Failure>;
+
+    /// Returns the work that checks whether the state of `span` is that of a new partition.
+    fn is_empty(&self, span: &Span) -> Deferred<bool>;
+
+    /// Returns the work that checks whether the received chunks of the import `id` can be restored as `image`. `Load` would stop all
+    /// replicas otherwise.
+    fn check_import(&self, id: u64, image: &Image) -> Deferred<()>;
+}
+
+impl<S: Partition> AnyShard for Shard<S> {
+    fn span(&self) -> Option<&Span> {
+        self.metadata.span.as_ref()
+    }
+
+    fn version(&self) -> u32 {
+        self.version
+    }
+
+    fn stuck_locks(&self, now: LogTime) -> u64 {
+        self.state.stuck_locks(now)
+    }
+
+    fn size(&self, now: Time) -> Size {
+        size::measure(self, now)
+    }
+
+    fn split_key(&self) -> Result<Option<Key>, Failure> {
+        size::find_split_key(self)
+    }
+
+    fn sealed_to(&self) -> Option<(GroupId, Span)> {
         self.metadata.sealed_to()
     }
 
-    /// Returns the state of the keys `span` in `source`.
-    pub(crate) fn contents(
-        &self,
-        source: Source,
-        span: &Span,
-        chunk_bytes: usize,
-    ) -> Result<Contents, Failure> {
+    fn contents(&self, source: Source, span: &Span, chunk_bytes: usize) -> Result<Contents, Failure> {
         let version = self.version;
         let encoded =
             |responses: &Responses| (!responses.times().is_unused()).then(|| responses.encode().into());
@@ -104,8 +156,7 @@ impl<S: Partition> Shard<S> {
         Ok(Contents { version, responses: encoded(&memory.responses), snapshot: Some(Deferred::of(encode)) })
     }
 
-    /// Returns the first page of `range` in `source`, or `None` if `range` has no key. The state must be on disk.
-    pub(crate) fn page(
+    fn page(
         &self,
         source: Source,
         range: KeyRange,
@@ -121,8 +172,7 @@ impl<S: Partition> Shard<S> {
         if view.is_current() { Ok(page) } else { Err(Failure("the keys have changed".to_owned())) }
     }
 
-    /// Takes a consistent view of the served keys, and returns the work that writes their image. Returns `None` if the shard serves no keys.
-    pub(crate) fn image(&self, chunk_bytes: usize) -> Result<Option<Deferred<(Image, Spool)>>, Failure> {
+    fn image(&self, chunk_bytes: usize) -> Result<Option<Deferred<(Image, Spool)>>, Failure> {
         let Storage::Disk(view) = &self.storage else {
             let Some(span) = self.metadata.served().cloned() else { return Ok(None) };
             let (version, snapshot) = (self.version, self.state.snapshot_at(self.version));
@@ -142,8 +192,7 @@ impl<S: Partition> Shard<S> {
         })
     }
 
-    /// Returns the work that checks whether the state of `span` is that of a new partition.
-    pub(crate) fn is_empty(&self, span: &Span) -> Deferred<bool> {
+    fn is_empty(&self, span: &Span) -> Deferred<bool> {
         match &self.storage {
             Storage::Disk(view) => {
                 let page = view.disk().page(&self.state, &span.bounds(), 1);
@@ -158,9 +207,7 @@ impl<S: Partition> Shard<S> {
         }
     }
 
-    /// Returns the work that checks whether the received chunks of the import `id` can be restored as `image`. `Load` would stop all
-    /// replicas otherwise.
-    pub(crate) fn check_import(&self, id: u64, image: &Image) -> Deferred<()> {
+    fn check_import(&self, id: u64, image: &Image) -> Deferred<()> {
         let (Storage::Memory(memory), Some(Import::Receiving { id: receiving, tally, chunks })) =
             (&self.storage, &self.metadata.import)
         else {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consensus_api::database::{ExportFn, Records};
 use consensus_api::{Failure, GroupId, OptionError, StateMachine};
-use node::Node;
+use node::AnyNode;
 
 use crate::image::Spool;
 use crate::key::{Key, KeyRange};
@@ -71,9 +71,9 @@ impl<S: Partition> Factory<S> {
     }
 
     /// Returns the shard with which the replica of `group` starts. Blocking work runs on the threads of the host of `node`.
-    pub(crate) async fn open<M: StateMachine>(
+    pub(crate) async fn open(
         &self,
-        node: &Node<M>,
+        node: &AnyNode,
         group: GroupId,
         has_log: bool,
     ) -> Result<Shard<S>, Failure> {
@@ -92,11 +92,7 @@ impl<S: Partition> Factory<S> {
     }
 
     /// Removes the directory of `group`, if it exists. The replica must have stopped.
-    pub(crate) async fn remove<M: StateMachine>(
-        &self,
-        node: &Node<M>,
-        group: GroupId,
-    ) -> Result<(), Failure> {
+    pub(crate) async fn remove(&self, node: &AnyNode, group: GroupId) -> Result<(), Failure> {
         match self.clone() {
             Self::Memory(_) => Ok(()),
             Self::Disk(disk) => run(node, move || disk.remove(group)).await,
@@ -104,8 +100,8 @@ impl<S: Partition> Factory<S> {
     }
 }
 
-async fn run<M: StateMachine, T: Send + 'static>(
-    node: &Node<M>,
+async fn run<T: Send + 'static>(
+    node: &AnyNode,
     work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
     node.run_blocking(work).await.map_err(|error| Failure(error.to_string()))?

@@ -42,7 +42,6 @@ use crate::shard::responses::Responses;
 use crate::shard::snapshot::ShardSnapshot;
 use crate::shard::transfer::Progress;
 use crate::shard::usage::Usage;
-use crate::span::Span;
 
 /// The user's state machine, with the keys that it serves and the state of a split in progress.
 pub(crate) struct Shard<S> {
@@ -76,15 +75,7 @@ impl<S: Partition> Shard<S> {
         Self { metadata: Metadata::default(), state, version: 0, usage: Arc::default(), storage }
     }
 
-    /// Returns the keys of the shard, or `None` until it opens.
-    pub(crate) const fn span(&self) -> Option<&Span> {
-        self.metadata.span.as_ref()
-    }
-
-    pub(crate) const fn version(&self) -> u32 {
-        self.version
-    }
-
+    #[cfg(test)]
     pub(crate) const fn state(&self) -> &S {
         &self.state
     }

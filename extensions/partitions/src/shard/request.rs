@@ -1,13 +1,10 @@
 //! The requests and responses of a [`Shard`]. The user's payload keeps its own encoding, after a short header.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use consensus_api::{Index, Payload, PayloadError, PayloadSchema};
-use node::{Node, ReadLevel};
+use consensus_api::{Payload, PayloadError, PayloadSchema};
 
 use crate::error::Error;
-use crate::map::{Map, MapEntry};
 use crate::partition::Partition;
-use crate::shard::Shard;
 use crate::shard::once::{Once, RequestId};
 use crate::shard::transfer::{Progress, Step};
 use crate::span::Span;
@@ -18,26 +15,6 @@ const STEP: u8 = 1;
 const ELSEWHERE: u8 = 2;
 const ONCE: u8 = 3;
 const APART: u8 = 4;
-
-/// A command or a query, as the router and the replicas see it.
-pub(crate) trait Request<S: Partition>: Payload {
-    type Output: Payload;
-
-    /// True if the request must not be executed twice.
-    const IS_COMMAND: bool;
-
-    /// Returns the partition of the request's first key, or `None` if it has no key.
-    fn partition<'a>(&self, map: &'a Map) -> Option<&'a MapEntry>;
-
-    fn is_within(&self, span: &Span) -> bool;
-
-    fn needs_leader(&self) -> bool;
-
-    fn execute(
-        self,
-        replica: &Node<Shard<S>>,
-    ) -> impl Future<Output = Result<Reply<Self::Output>, Error>> + Send;
-}
 
 /// A command of a shard with its encoding, so that it is encoded only once, however often it is routed.
 pub(crate) struct ShardCommand<C> {
@@ -59,6 +36,14 @@ impl<C: Payload> ShardCommand<C> {
     /// Returns true if the command may end the service of some keys, or may delete keys.
     pub(super) const fn withdraws_keys(&self) -> bool {
         matches!(self.content, Content::Step(Step::Seal { .. } | Step::Release(_) | Step::Import { .. }))
+    }
+
+    /// Returns the user's command, unless it is an exactly-once command.
+    pub(crate) const fn plain_command(&self) -> Option<&C> {
+        match &self.content {
+            Content::Command(command) => Some(command),
+            Content::Once(..) | Content::Step(_) => None,
+        }
     }
 
     /// Returns the user's command, or `None` for an internal step.
@@ -114,7 +99,14 @@ pub(crate) fn encode_with_header(header: &[u8], value: &impl Payload) -> Result<
     Ok(bytes.freeze())
 }
 
-fn unknown_kind() -> PayloadError {
+/// Encodes a response, or the answer to a query.
+pub(crate) fn encoded(response: &impl Payload, is_command: bool) -> Result<Bytes, Error> {
+    let what = if is_command { "the command was applied, but its response" } else { "the answer" };
+    let unsendable = |error| Error::undeliverable(is_command, format!("{what} cannot be encoded: {error}"));
+    encode_with_header(&[], response).map_err(unsendable)
+}
+
+pub(crate) fn unknown_kind() -> PayloadError {
     PayloadError("unknown message type for partitions".to_owned())
 }
 
@@ -148,77 +140,15 @@ impl<C: Payload> Payload for ShardCommand<C> {
     }
 }
 
-impl<S: Partition> Request<S> for ShardCommand<S::Command> {
-    type Output = S::Response;
-
-    const IS_COMMAND: bool = true;
-
-    fn partition<'a>(&self, map: &'a Map) -> Option<&'a MapEntry> {
-        map.partition_of(S::keys(self.user_command()?).into_iter().next()?.as_ref())
-    }
-
-    fn is_within(&self, span: &Span) -> bool {
-        matches!(&self.content, Content::Command(command) if span.contains_all(S::keys(command)))
-    }
-
-    fn needs_leader(&self) -> bool {
-        true
-    }
-
-    async fn execute(self, replica: &Node<Shard<S>>) -> Result<Reply<S::Response>, Error> {
-        Ok(replica.propose(self).await?)
-    }
-}
-
-/// An exactly-once command. It is routed by its first key alone: that key's partition has the record of an earlier attempt, even if a split
-/// has separated the command's keys.
-pub(crate) struct OnceCommand<C>(ShardCommand<C>);
-
-impl<C: Payload> Payload for OnceCommand<C> {
-    fn encode(&self, out: &mut BytesMut) -> Result<(), PayloadError> {
-        self.0.encode(out)
-    }
-
-    fn decode(bytes: Bytes) -> Result<Self, PayloadError> {
-        if is_once(&bytes) { ShardCommand::decode(bytes).map(Self) } else { Err(unknown_kind()) }
-    }
-}
-
-impl<S: Partition> Request<S> for OnceCommand<S::Command> {
-    type Output = Once<S::Response>;
-
-    const IS_COMMAND: bool = true;
-
-    fn partition<'a>(&self, map: &'a Map) -> Option<&'a MapEntry> {
-        Request::<S>::partition(&self.0, map)
-    }
-
-    fn is_within(&self, span: &Span) -> bool {
-        self.0.user_command().is_some_and(|command| span.contains_all(S::keys(command).into_iter().take(1)))
-    }
-
-    fn needs_leader(&self) -> bool {
-        true
-    }
-
-    async fn execute(self, replica: &Node<Shard<S>>) -> Result<Reply<Self::Output>, Error> {
-        match replica.propose(self.0).await? {
-            Reply::Once(outcome) => Ok(Reply::Done(outcome)),
-            Reply::Apart => Err(Error::Apart),
-            _ => Ok(Reply::Elsewhere),
-        }
-    }
-}
-
 /// A user's query with its consistency level and optional span.
 pub(crate) struct ShardQuery<Q> {
-    is_stale: bool,
-    span: Option<Span>,
-    pub(super) query: Q,
+    pub(crate) is_stale: bool,
+    pub(crate) span: Option<Span>,
+    pub(crate) query: Q,
 }
 
 impl<Q> ShardQuery<Q> {
-    pub(super) fn is_within<S: Partition<Query = Q>>(&self, served: &Span) -> bool {
+    pub(crate) fn is_within<S: Partition<Query = Q>>(&self, served: &Span) -> bool {
         self.span.as_ref().is_none_or(|span| served.covers(span))
             && served.contains_all(S::query_keys(&self.query))
     }
@@ -234,32 +164,6 @@ impl<Q: Payload> Payload for ShardQuery<Q> {
         let ((is_stale, span), rest) =
             postcard::take_from_bytes(&bytes).map_err(|error| PayloadError(error.to_string()))?;
         Ok(Self { is_stale, span, query: Q::decode(bytes.slice(bytes.len() - rest.len()..))? })
-    }
-}
-
-impl<S: Partition> Request<S> for ShardQuery<S::Query> {
-    type Output = S::Answer;
-
-    const IS_COMMAND: bool = false;
-
-    fn partition<'a>(&self, map: &'a Map) -> Option<&'a MapEntry> {
-        match &self.span {
-            Some(span) => map.partition_at(span),
-            None => map.partition_of(S::query_keys(&self.query).into_iter().next()?.as_ref()),
-        }
-    }
-
-    fn is_within(&self, span: &Span) -> bool {
-        self.is_within::<S>(span)
-    }
-
-    fn needs_leader(&self) -> bool {
-        !self.is_stale
-    }
-
-    async fn execute(self, replica: &Node<Shard<S>>) -> Result<Reply<S::Answer>, Error> {
-        let level = if self.is_stale { ReadLevel::AtLeast(Index::ZERO) } else { ReadLevel::Linearizable };
-        Ok(replica.read_at(level, move |shard| shard.query(self)).await?)
     }
 }
 

@@ -3,13 +3,14 @@
 use std::io::{self, Write};
 
 use consensus_api::{Failure, Index, Snapshot, Time};
-use futures::future::Either;
-use node::{Node, ReadLevel};
+use node::ReadLevel;
 
+use crate::erased::Replica;
 use crate::error::Error;
 use crate::key::{Key, KeyRange};
 use crate::map::Map;
 use crate::partition::Partition;
+use crate::shard::contents::{AnyShard, Deferred};
 use crate::shard::factory::Disk;
 use crate::shard::usage::Measurement;
 use crate::shard::{Shard, Storage};
@@ -21,42 +22,50 @@ const PAGES_MIN: u64 = 32;
 const LOCAL: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 
 /// Returns the approximate size of the replica's state in bytes. Needs no leader.
-pub(crate) async fn size_bytes<S: Partition>(replica: &Node<Shard<S>>, now: Time) -> Result<u64, Error> {
-    let read = move |shard: &Shard<S>| {
-        if let Some(bytes) = shard.state.size_bytes().or_else(|| shard.usage.cached_bytes(now)) {
-            return Either::Left(Ok(bytes));
-        }
-        let (usage, totals) = (shard.usage.clone(), shard.usage.totals());
-        // The result is cached even if the caller has timed out, so that its next call succeeds.
-        let cache = move |bytes: &u64| usage.cache(Measurement { bytes: *bytes, time: now, totals });
-        if let Storage::Disk(view) = &shard.storage {
-            return Either::Left(bytes_on_disk(shard, view.disk()).inspect(cache));
-        }
-        let snapshot = shard.state.snapshot_at(shard.version);
-        Either::Right(move || bytes_of(snapshot).inspect(cache))
-    };
-    let measured = match replica.read_at(LOCAL, read).await? {
-        Either::Left(measured) => measured,
-        Either::Right(measure) => replica.run_blocking(measure).await?,
+pub(crate) async fn size_bytes(replica: &Replica, now: Time) -> Result<u64, Error> {
+    let measured = match replica.read_at(LOCAL, move |shard| shard.size(now)).await? {
+        Size::Known(measured) => measured,
+        Size::Unmeasured(measure) => replica.run_blocking(|| measure.run()).await?,
     };
     measured.map_err(|failure| Error::unavailable(format!("the size cannot be measured: {failure}")))
 }
 
+/// The size of a shard's state in bytes.
+pub(crate) enum Size {
+    Known(Result<u64, Failure>),
+    Unmeasured(Deferred<u64>),
+}
+
+pub(super) fn measure<S: Partition>(shard: &Shard<S>, now: Time) -> Size {
+    if let Some(bytes) = shard.state.size_bytes().or_else(|| shard.usage.cached_bytes(now)) {
+        return Size::Known(Ok(bytes));
+    }
+    let (usage, totals) = (shard.usage.clone(), shard.usage.totals());
+    // The result is cached even if the caller has timed out, so that its next call succeeds.
+    let cache = move |bytes: &u64| usage.cache(Measurement { bytes: *bytes, time: now, totals });
+    if let Storage::Disk(view) = &shard.storage {
+        return Size::Known(bytes_on_disk(shard, view.disk()).inspect(cache));
+    }
+    let snapshot = shard.state.snapshot_at(shard.version);
+    Size::Unmeasured(Deferred::of(move || bytes_of(snapshot).inspect(cache)))
+}
+
 /// Returns a key near the middle at which the replica's range can split, or `None` if no such key is known. Needs no leader.
-pub(crate) async fn split_key<S: Partition>(replica: &Node<Shard<S>>) -> Result<Option<Key>, Error> {
-    let read = |shard: &Shard<S>| -> Result<_, Failure> {
-        let Some(span) = shard.metadata.served().filter(|span| span.range().is_some()) else {
-            return Ok(None);
-        };
-        let key = match (shard.state.split_key(), &shard.storage) {
-            (None, Storage::Disk(view)) => middle_on_disk(shard, view.disk())?,
-            (key, _) => key,
-        };
-        let key = key.map(|key| Key::from(&key.0[..key.0.len().min(Map::CUT_BYTES_MAX)]));
-        Ok(key.filter(|key| span.cut(key).is_some()))
-    };
-    let key = replica.read_at(LOCAL, read).await?;
+pub(crate) async fn split_key(replica: &Replica) -> Result<Option<Key>, Error> {
+    let key = replica.read_at(LOCAL, |shard| shard.split_key()).await?;
     key.map_err(|failure| Error::unavailable(format!("no split key can be found: {failure}")))
+}
+
+pub(super) fn find_split_key<S: Partition>(shard: &Shard<S>) -> Result<Option<Key>, Failure> {
+    let Some(span) = shard.metadata.served().filter(|span| span.range().is_some()) else {
+        return Ok(None);
+    };
+    let key = match (shard.state.split_key(), &shard.storage) {
+        (None, Storage::Disk(view)) => middle_on_disk(shard, view.disk())?,
+        (key, _) => key,
+    };
+    let key = key.map(|key| Key::from(&key.0[..key.0.len().min(Map::CUT_BYTES_MAX)]));
+    Ok(key.filter(|key| span.cut(key).is_some()))
 }
 
 fn bytes_of(snapshot: impl Snapshot) -> Result<u64, Failure> {

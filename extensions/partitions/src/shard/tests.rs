@@ -7,15 +7,15 @@ use std::slice::from_ref;
 use bytes::Bytes;
 use consensus_api::{GroupId, Index, LogTime, Payload, Prng, Snapshot};
 
-use super::contents::Source;
+use super::contents::{AnyShard, Source};
 use super::import::ImportStep;
 use super::once::{Once, RequestId};
 use super::request::{command_bytes, once_bytes, query_bytes, step_bytes};
 use super::transfer::{Manifest, Step};
 use super::*;
-use crate::KeyRange;
 use crate::image::Image;
 use crate::tests::table::{Append, DUE, Lookup, Rows, Table};
+use crate::{KeyRange, Span};
 
 const AT: ApplyContext = ApplyContext { index: Index(1), offset: 0, time: LogTime(0) };
 const NEW_GROUP: GroupId = GroupId(2);

@@ -11,7 +11,7 @@ use testkit::hosts::{DiskFault, ReplicaFault};
 use super::actors::Actor;
 use super::properties::{CONVERGES, SURVIVES};
 use super::run_nemesis;
-use super::table::Rows;
+use super::table::{Rows, Table};
 use super::world::{SECOND, TestEngine, World};
 use crate::{Error, Key, RecoveryPlan};
 
@@ -100,7 +100,10 @@ impl World {
             let mut rows = Vec::new();
             for replica in replicas {
                 rows.extend(
-                    replica.read_at(ReadLevel::AtLeast(Index::ZERO), |shard| shard.state().0.clone()).await,
+                    replica
+                        .typed::<Table>()
+                        .read_at(ReadLevel::AtLeast(Index::ZERO), |shard| shard.state().0.clone())
+                        .await,
                 );
             }
             rows

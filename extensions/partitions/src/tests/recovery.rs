@@ -12,7 +12,7 @@ use super::actors::Actor;
 use super::disasters::random_disaster;
 use super::properties::FENCED;
 use super::scripted::on_both_engines;
-use super::table::Lookup;
+use super::table::{Lookup, Table};
 use super::world::{ClusterSpec, SECOND, TestEngine, Violations, World};
 use super::{assert_no_violation, seeds};
 use crate::map::change::Change;
@@ -188,7 +188,14 @@ fn survivor_without_split<E: TestEngine>() -> Violations {
     assert_eq!(sources(&world.recover(4, &[1, 2])), [Some(3)]);
     let rebuilt = world.group_of("a");
     let keys = world.run_ok_on(3, async move |actor| {
-        Ok(actor.partitions.context().replica(rebuilt).unwrap().read(|shard| shard.state().0.len()).await?)
+        Ok(actor
+            .partitions
+            .context()
+            .replica(rebuilt)
+            .unwrap()
+            .typed::<Table>()
+            .read(|shard| shard.state().0.len())
+            .await?)
     });
     assert_eq!(keys, 8);
     world.finish()

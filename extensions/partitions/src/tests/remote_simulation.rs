@@ -91,7 +91,7 @@ async fn serve(actor: Actor, port: OpenPort) {
     let map_replica = actor.partitions.context().map_replica();
     let _check =
         map_replica.add_health_check(move |findings| findings.client_address = Some(advertised.clone()));
-    let service = Arc::new(Service::new(actor.partitions.clone(), None));
+    let service = Arc::new(Service::new(actor.partitions.with_type(), None));
     loop {
         let requests = std::mem::take(port.0.queues.lock().unwrap().get_mut(&port.1).unwrap());
         for (request, slot) in requests {

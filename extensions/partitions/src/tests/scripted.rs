@@ -11,7 +11,7 @@ use testkit::hosts::{NetworkFaults, ReplicaFault, Task};
 
 use super::actors::Actor;
 use super::assert_no_violation;
-use super::table::{Append, Lookup};
+use super::table::{Append, Lookup, Table};
 use super::world::{ClusterSpec, SECOND, TestEngine, Violations, World};
 use crate::map::placement::Stage;
 use crate::shard::request::{ShardCommand, command_bytes};
@@ -378,7 +378,13 @@ fn command_with_local_replica_sends_no_rpc() {
                     partitions.propose(command).await?;
                 } else {
                     let shard_command = command_bytes(&command).and_then(ShardCommand::decode).unwrap();
-                    partitions.context().replica(group).unwrap().propose(shard_command).await?;
+                    partitions
+                        .context()
+                        .replica(group)
+                        .unwrap()
+                        .typed::<Table>()
+                        .propose(shard_command)
+                        .await?;
                 }
             }
             Ok(())

@@ -121,7 +121,7 @@ impl<S: Storage> HostProgram for Client<S> {
 }
 
 impl<S: Storage> Client<S> {
-    pub(crate) fn router(&self) -> &Router<S> {
+    pub(crate) fn router(&self) -> &Router {
         self.partitions.router()
     }
 
@@ -147,6 +147,7 @@ impl<S: Storage> Client<S> {
         let keys = self.history().writes[request.value].keys.clone();
         let command = S::command(Append(keys, request.value as u64)).into_bytes().unwrap();
         let result = self.router().propose_once(request.id, &command).await;
+        let result = result.map(|outcome| Once::decode(outcome).unwrap());
         let outcome = match result {
             Ok(Once::Applied(position)) => WriteOutcome::Acknowledged { at: self.process.stamp(), position },
             Err(Error::Apart) => WriteOutcome::Refused,

@@ -11,6 +11,7 @@ use super::disk_table::{DiskCommand, DiskTable};
 use super::{Disk, FIRST, SECOND_GROUP, all};
 use crate::directories::Directories;
 use crate::mutation;
+use crate::shard::contents::AnyShard;
 use crate::shard::factory::Disk as _;
 use crate::shard::once::RequestId;
 use crate::shard::request::{Reply, ShardCommand, ShardQuery, once_bytes, query_bytes, step_bytes};

@@ -1,0 +1,108 @@
+//! [`Launch`]: starts the tasks of one host's partitions. It is not generic, so the tasks are
+//! compiled in this crate.
+
+use std::sync::{Arc, RwLock};
+
+use consensus_api::{EngineName, OptionError, StartError};
+use node::Host;
+use tokio::runtime::Handle;
+
+use crate::config::PartitionsConfig;
+use crate::context::HostContext;
+use crate::erased::PartitionType;
+use crate::gossip::Gossip;
+use crate::handle::{AnyPartitions, Partitions, listener_factory};
+use crate::image::Exports;
+use crate::map::layout::Layout;
+use crate::map::machine::LatestMap;
+use crate::map::zones::Zones;
+use crate::map_manager::{MapManager, StartMap};
+use crate::map_replica::MapReplica;
+use crate::planner::driver;
+use crate::reconciler::Reconciler;
+use crate::reconciler::readmission::report_lost_logs;
+use crate::replica_manager::{ReplicaManager, Shards};
+use crate::router::Router;
+use crate::rpc::Rpc;
+use crate::server::Server;
+use crate::statistics::Statistics;
+use crate::timer::unless;
+
+/// The host channel that carries the RPCs between routers.
+const CHANNEL: u32 = u32::MAX - 1;
+/// The unsupported engine: without a leader, every replica would drive a split, and no replica could be added.
+const LEADERLESS: EngineName = EngineName("paxos");
+
+/// The checked settings of a [`PartitionsBuilder`](crate::PartitionsBuilder), without its types.
+pub(crate) struct Launch {
+    pub(crate) host: Host<(), ()>,
+    pub(crate) config: PartitionsConfig,
+    /// The initial layout of the cluster. `None` on a host that joins.
+    pub(crate) layout: Option<Layout>,
+    pub(crate) zones: Option<Zones>,
+    pub(crate) statistics: Statistics,
+    pub(crate) partition_type: &'static dyn PartitionType,
+    pub(crate) is_on_disk: bool,
+    pub(crate) start_map: StartMap,
+    pub(crate) shards: Box<dyn Shards>,
+}
+
+impl Launch {
+    /// Starts this host's replica of the map, and spawns the tasks.
+    pub(crate) fn start(self, runtime: &Handle) -> Result<AnyPartitions, StartError> {
+        let Self { host, config, layout, zones, statistics, partition_type, is_on_disk, start_map, shards } =
+            self;
+        let (id, clock, latest) = (host.id(), host.clock(), Arc::new(LatestMap::default()));
+        let rpc = Rpc::new(host.channel(CHANNEL)?, clock.clone(), config.probe_timeout, host.random()?);
+        let initial_hosts = layout.as_ref().map(|layout| layout.hosts.clone()).unwrap_or_default();
+        let mut map_manager = MapManager {
+            host: host.clone(),
+            start_map,
+            latest: latest.clone(),
+            layout,
+            zones,
+            generation: 0,
+        };
+        let map_replica = map_manager.start_newest()?;
+        if map_replica.status().engine == LEADERLESS {
+            let problem = "has no leader, which splits and moves need; choose Raft or Multi-Paxos";
+            return Err(OptionError::new("engine", problem).into());
+        }
+        let (replicas, applied_epoch, signals, is_admitted, is_stopped) = Default::default();
+        let context = Arc::new(HostContext {
+            id,
+            partition_type,
+            clock,
+            config,
+            map_replica: RwLock::new(MapReplica::new(map_replica)),
+            latest,
+            rpc,
+            statistics,
+            replicas,
+            applied_epoch,
+            signals,
+            is_admitted,
+            is_stopped,
+            is_on_disk,
+            exports: Exports::default(),
+        });
+        let router = Arc::new(Router::new(context.clone()));
+        let listener_factory = listener_factory(host.clone());
+        let gossip = Gossip::new(context.clone(), host.clone(), initial_hosts);
+        let replica_manager = ReplicaManager::new(context.clone(), host, shards);
+        let (server, reconciler) = (Server::new(router.clone()), Reconciler::new(router.clone()));
+        let manage_replicas = async move {
+            unless(map_manager.run(&context), replica_manager.run()).await;
+            context.stop();
+        };
+        let tasks = vec![
+            runtime.spawn(server.run()),
+            runtime.spawn(manage_replicas),
+            runtime.spawn(async move { _ = gossip.run().await }),
+            runtime.spawn(async move { _ = reconciler.run().await }),
+            runtime.spawn(report_lost_logs(router.clone())),
+            runtime.spawn(driver::run(router.clone())),
+        ];
+        Ok(Partitions::new(router, listener_factory, tasks))
+    }
+}

@@ -1,0 +1,159 @@
+//! [`Request`]: a command, a query or a step, as the router and the replicas see it.
+
+use bytes::Bytes;
+use consensus_api::{Index, Payload, PayloadError, Raw};
+use node::ReadLevel;
+
+use crate::erased::Replica;
+use crate::error::Error;
+use crate::map::{Map, MapEntry};
+use crate::partition::Partition;
+use crate::shard::once::Once;
+use crate::shard::request::{Reply, ShardCommand, ShardQuery, is_once, unknown_kind};
+use crate::span::Span;
+
+/// A request that the router can send to a group.
+pub(crate) trait Request: Sized + Send {
+    type Output: Payload;
+
+    /// True if the request must not be executed twice.
+    const IS_COMMAND: bool;
+
+    fn decode(bytes: Bytes) -> Result<Self, PayloadError>;
+
+    /// Returns the partition of the request's first key, or `None` if it has no key.
+    fn partition<'a>(&self, map: &'a Map) -> Option<&'a MapEntry>;
+
+    fn is_within(&self, span: &Span) -> bool;
+
+    fn needs_leader(&self) -> bool;
+
+    fn execute(self, replica: Replica) -> impl Future<Output = Result<Reply<Self::Output>, Error>> + Send;
+}
+
+/// A command that is executed at most once.
+pub(crate) struct Command<S: Partition>(ShardCommand<S::Command>);
+
+impl<S: Partition> Request for Command<S> {
+    type Output = S::Response;
+
+    const IS_COMMAND: bool = true;
+
+    fn decode(bytes: Bytes) -> Result<Self, PayloadError> {
+        ShardCommand::decode(bytes).map(Self)
+    }
+
+    fn partition<'a>(&self, map: &'a Map) -> Option<&'a MapEntry> {
+        map.partition_of(S::keys(self.0.user_command()?).into_iter().next()?.as_ref())
+    }
+
+    fn is_within(&self, span: &Span) -> bool {
+        self.0.plain_command().is_some_and(|command| span.contains_all(S::keys(command)))
+    }
+
+    fn needs_leader(&self) -> bool {
+        true
+    }
+
+    async fn execute(self, replica: Replica) -> Result<Reply<S::Response>, Error> {
+        Ok(replica.typed::<S>().propose(self.0).await?)
+    }
+}
+
+/// An exactly-once command. It is routed by its first key alone: that key's partition has the
+/// record of an earlier attempt, even if a split has separated the command's keys.
+pub(crate) struct OnceCommand<S: Partition>(Command<S>);
+
+impl<S: Partition> Request for OnceCommand<S> {
+    type Output = Once<S::Response>;
+
+    const IS_COMMAND: bool = true;
+
+    fn decode(bytes: Bytes) -> Result<Self, PayloadError> {
+        if is_once(&bytes) { Command::decode(bytes).map(Self) } else { Err(unknown_kind()) }
+    }
+
+    fn partition<'a>(&self, map: &'a Map) -> Option<&'a MapEntry> {
+        self.0.partition(map)
+    }
+
+    fn is_within(&self, span: &Span) -> bool {
+        let Self(Command(command)) = self;
+        command.user_command().is_some_and(|command| span.contains_all(S::keys(command).into_iter().take(1)))
+    }
+
+    fn needs_leader(&self) -> bool {
+        true
+    }
+
+    async fn execute(self, replica: Replica) -> Result<Reply<Self::Output>, Error> {
+        match self.0.execute(replica).await? {
+            Reply::Once(outcome) => Ok(Reply::Done(outcome)),
+            Reply::Apart => Err(Error::Apart),
+            _ => Ok(Reply::Elsewhere),
+        }
+    }
+}
+
+/// A query of the user's state machine.
+pub(crate) struct Query<S: Partition>(ShardQuery<S::Query>);
+
+impl<S: Partition> Request for Query<S> {
+    type Output = S::Answer;
+
+    const IS_COMMAND: bool = false;
+
+    fn decode(bytes: Bytes) -> Result<Self, PayloadError> {
+        ShardQuery::decode(bytes).map(Self)
+    }
+
+    fn partition<'a>(&self, map: &'a Map) -> Option<&'a MapEntry> {
+        match &self.0.span {
+            Some(span) => map.partition_at(span),
+            None => map.partition_of(S::query_keys(&self.0.query).into_iter().next()?.as_ref()),
+        }
+    }
+
+    fn is_within(&self, span: &Span) -> bool {
+        self.0.is_within::<S>(span)
+    }
+
+    fn needs_leader(&self) -> bool {
+        !self.0.is_stale
+    }
+
+    async fn execute(self, replica: Replica) -> Result<Reply<S::Answer>, Error> {
+        let Self(query) = self;
+        let level = if query.is_stale { ReadLevel::AtLeast(Index::ZERO) } else { ReadLevel::Linearizable };
+        Ok(replica.typed::<S>().read_at(level, move |shard| shard.query(query)).await?)
+    }
+}
+
+/// An encoded [`Step`](crate::shard::transfer::Step). It has no keys, so its sender names the group.
+pub(crate) struct EncodedStep(pub(crate) Bytes);
+
+impl Request for EncodedStep {
+    type Output = Raw;
+
+    const IS_COMMAND: bool = true;
+
+    fn decode(bytes: Bytes) -> Result<Self, PayloadError> {
+        Ok(Self(bytes))
+    }
+
+    fn partition<'a>(&self, _: &'a Map) -> Option<&'a MapEntry> {
+        None
+    }
+
+    fn is_within(&self, _: &Span) -> bool {
+        false
+    }
+
+    fn needs_leader(&self) -> bool {
+        true
+    }
+
+    async fn execute(self, replica: Replica) -> Result<Reply<Raw>, Error> {
+        replica.propose_step(self.0).await
+    }
+}
