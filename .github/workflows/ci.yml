@@ -1,10 +1,12 @@
-# Runs the steps of `cargo xtask`: the `ci` tier for every change, and the `full` tier on request.
+# Runs the steps of `cargo xtask`: the `ci` tier for every change, and the `full` tier every week and on request.
 name: CI
 
 on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: '17 2 * * 0'
   workflow_dispatch:
     inputs:
       tier:
@@ -12,7 +14,7 @@ on:
         type: choice
         options: [ci, full]
       steps:
-        description: Steps of the tier, separated by spaces. The whole full tier exceeds the time limit of a job.
+        description: Steps of the tier, separated by spaces. The default is all steps.
 
 permissions:
   contents: read
@@ -22,13 +24,40 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
+  # The whole full tier exceeds the time limit of a job, so each of its steps gets its own job.
+  plan:
+    runs-on: ubuntu-24.04
+    container: rust:1.95-bookworm
+    outputs:
+      tier: ${{ steps.plan.outputs.tier }}
+      selections: ${{ steps.plan.outputs.selections }}
+    steps:
+      - uses: actions/checkout@v4
+      - id: plan
+        shell: bash
+        env:
+          TIER: ${{ github.event_name == 'schedule' && 'full' || inputs.tier || 'ci' }}
+          STEPS: ${{ inputs.steps }}
+        run: |
+          # The empty selection runs all steps of the ci tier.
+          selections="\"$STEPS\""
+          if [ "$TIER" = full ] && [ -z "$STEPS" ]; then
+            selections+=$(cargo xtask full --list | awk '$2 == "full" { printf ",\"%s\"", $1 }')
+          fi
+          printf 'tier=%s\nselections=[%s]\n' "$TIER" "$selections" >>"$GITHUB_OUTPUT"
+
   checks:
+    needs: plan
+    strategy:
+      fail-fast: false
+      matrix:
+        steps: ${{ fromJSON(needs.plan.outputs.selections) }}
     runs-on: ubuntu-24.04
     # The steps that mount file systems or create network namespaces need root.
     container:
       image: rust:1.95-bookworm
       options: --privileged
-    timeout-minutes: ${{ inputs.tier == 'full' && 360 || 60 }}
+    timeout-minutes: ${{ needs.plan.outputs.tier == 'full' && 360 || 90 }}
     steps:
       - uses: actions/checkout@v4
         with:
@@ -40,8 +69,8 @@ jobs:
       - name: Run the steps
         shell: bash
         env:
-          TIER: ${{ inputs.tier || 'ci' }}
-          STEPS: ${{ inputs.steps }}
+          TIER: ${{ matrix.steps == '' && 'ci' || needs.plan.outputs.tier }}
+          STEPS: ${{ matrix.steps }}
         run: |
           git config --global --add safe.directory "$PWD"
           read -ra steps <<<"$STEPS"

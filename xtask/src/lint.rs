@@ -131,7 +131,11 @@ fn each_alone<'a>(
 /// Runs clippy with each feature alone on all packages that forward the library's features, and on each package alone.
 pub(crate) fn features_of_all_targets(project: &Project) -> Result<()> {
     let packages = ["quorate", "quorate-tests", "benches", "examples", "quorate-kv"];
-    let selection: Vec<_> = packages.iter().flat_map(|name| ["-p", name]).chain(["--all-targets"]).collect();
+    let selection: Vec<_> = packages
+        .iter()
+        .flat_map(|name| ["-p", name])
+        .chain(["--all-targets", "--features=quorate-tests/long"])
+        .collect();
     with_each_feature(project, &selection)?;
     each_alone(project, project.packages().iter().map(|package| package.name.as_str()), &["--all-targets"])
 }

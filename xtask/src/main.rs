@@ -13,6 +13,7 @@ mod project;
 mod runner;
 mod server;
 mod simulation;
+mod size;
 mod specifications;
 mod steps;
 mod suites;
@@ -35,6 +36,12 @@ enum Task {
     Ci(Selection),
     /// Runs the steps that a release must pass, including those of `ci`.
     Full(Selection),
+    /// Prints the size of each crate, beside its size in the last release.
+    Size {
+        /// The commit to compare with.
+        #[arg(long, value_name = "COMMIT", default_value = size::LAST_RELEASE)]
+        base: String,
+    },
     /// Runs one step in this process. The runner starts a process for each step.
     #[command(hide = true)]
     Step { name: String },
@@ -72,6 +79,7 @@ fn run(task: Task) -> Result<ExitCode> {
     match task {
         Task::Ci(selection) => selection.run(Tier::Ci),
         Task::Full(selection) => selection.run(Tier::Full),
+        Task::Size { base } => size::report(&Project::open()?, &base).map(|()| ExitCode::SUCCESS),
         Task::Step { name } => Ok(runner::run_here(&Project::open()?, steps::named(&name)?)),
     }
 }

@@ -16,6 +16,41 @@ pub(crate) fn released(project: &Project) -> Result<()> {
     Ok(cmd!(sh, "tests/released/check").run()?)
 }
 
+/// Runs the checks of `tests/released/check` that build a release before the last.
+pub(crate) fn released_older(project: &Project) -> Result<()> {
+    let TestBuild { sh, .. } = TestBuild::new(project)?;
+    Ok(cmd!(sh, "tests/released/check --older").run()?)
+}
+
+/// Runs the README's example, and its first command with the `redis-cli` lines, as a newcomer does.
+pub(crate) fn readme_programs(project: &Project) -> Result<()> {
+    let sh = project.plain_shell()?;
+    require(&sh, &["redis-cli"])?;
+    let printed = cmd!(sh, "cargo run -q --example counter").read()?;
+    ensure!(
+        printed.starts_with("engine raft") && printed.ends_with("c reads 42"),
+        "the counter printed {printed:?}"
+    );
+
+    let readme = sh.read_file("README.md")?;
+    let block = code_blocks(&readme, "sh").next().context("README.md has no commands")?;
+    let (first, clients) = block.split_once('\n').context("README.md has no client command")?;
+    let words = first.split_whitespace().take_while(|word| *word != "#");
+    let selection: &Vec<&str> = &words.skip(["cargo", "run"].len()).collect();
+    cmd!(sh, "cargo build -q {selection...}").run()?;
+    // The store keeps its data in the current directory.
+    let directory = sh.create_temp_dir()?;
+    sh.change_dir(directory.path());
+    let manifest = project.root().join("Cargo.toml");
+    let store = cmd!(sh, "cargo run -q --manifest-path {manifest} {selection...}");
+    let _store = Server::start(store, &directory.path().join("kv.log"))?;
+    let is_serving = "until redis-cli -p 6403 ping; do sleep 1; done";
+    cmd!(sh, "timeout 60 sh -c {is_serving}").run()?;
+    let printed = cmd!(sh, "sh -ec {clients}").read()?;
+    ensure!(printed == "OK\nhello", "redis-cli printed {printed:?}");
+    Ok(())
+}
+
 /// Runs the manual's 2 tutorials with quorate from a git URL.
 pub(crate) fn from_git(project: &Project) -> Result<()> {
     let TestBuild { programs, .. } = TestBuild::new(project)?;

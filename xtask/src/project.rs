@@ -62,6 +62,11 @@ impl Project {
         &self.0.packages
     }
 
+    /// Returns whether a Cargo command selects `package` if it names no package.
+    pub(crate) fn is_default_member(&self, package: &Package) -> bool {
+        self.0.workspace_default_members.contains(&package.id)
+    }
+
     /// The package `quorate`.
     pub(crate) fn library(&self) -> Result<&Package> {
         self.0.root_package().context("the workspace has no root package")

@@ -4,16 +4,15 @@ use anyhow::{Context, Result, ensure};
 use cargo_metadata::camino::Utf8Path;
 
 use crate::project::Project;
-use crate::steps::Tier;
 use crate::suites::{TestBuild, Which, allow_long_tests, run_tests};
-use crate::tlc::{Configuration, Tlc, entries, files};
+use crate::tlc::{Bounds, Configuration, Tlc, entries, files};
 
-/// Checks the configurations of exactly this tier, and their seeded bugs.
-pub(crate) fn check(project: &Project, tier: Tier) -> Result<()> {
-    let (tlc, mut failures) = (Tlc::find(project, tier)?, Vec::new());
+/// Checks the configurations with exactly these bounds, and their seeded bugs.
+pub(crate) fn check(project: &Project, bounds: Bounds) -> Result<()> {
+    let (tlc, mut failures) = (Tlc::find(project, bounds)?, Vec::new());
     for directory in entries(&project.root().join("spec"))?.into_iter().filter(|path| path.is_dir()) {
         for (name, configuration) in configurations(&directory)? {
-            if configuration.tier == tier {
+            if configuration.bounds == bounds {
                 failures.extend(check_configuration(&tlc, &directory, &name, &configuration)?);
             }
         }
@@ -34,8 +33,8 @@ fn configurations(directory: &Utf8Path) -> Result<Vec<(String, Configuration)>> 
         all.push((path.file_stem().unwrap_or_default().to_owned(), read_configuration(&path)?));
     }
     ensure!(
-        all.iter().any(|(_, it)| it.tier == Tier::Ci),
-        "{directory} has no configuration for the ci tier"
+        all.iter().any(|(_, it)| it.bounds == Bounds::Small),
+        "{directory} has no configuration with small bounds"
     );
     let violated: Vec<_> = all.iter().flat_map(|(_, it)| &it.bugs).map(|(_, property)| property).collect();
     for property in all.iter().flat_map(|(_, it)| &it.properties).filter(|property| *property != "TypeOK") {
@@ -75,14 +74,14 @@ fn check_configuration(
 }
 
 /// Records runs of the simulator of transactions, and validates them against `spec/splits`.
-pub(crate) fn traces(project: &Project, tier: Tier) -> Result<()> {
-    let tlc = Tlc::find(project, Tier::Ci)?;
+pub(crate) fn traces(project: &Project, bounds: Bounds) -> Result<()> {
+    let tlc = Tlc::find(project, Bounds::Small)?;
     let directory = tlc.prepare("recordings", &[])?;
     let TestBuild { sh, mut arguments, .. } = TestBuild::new(project)?;
     arguments.push("--lib".to_owned());
     allow_long_tests(&sh);
     sh.set_var("QUORATE_TRACES", &directory);
-    let test = if tier == Tier::Ci { "few_traces_for_tlc" } else { "many_traces_for_tlc" };
+    let test = if bounds == Bounds::Small { "few_traces_for_tlc" } else { "many_traces_for_tlc" };
     run_tests(&sh, &arguments, Which::Named(test))?;
     validate(&tlc, &project.root().join("spec/splits"), &directory)
 }

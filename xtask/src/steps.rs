@@ -5,6 +5,7 @@ use anyhow::{Context, Result, ensure};
 use self::Lane::{Background, Foreground};
 use self::Tier::{Ci, Full};
 use crate::project::Project;
+use crate::tlc::Bounds;
 use crate::{
     bench, book, foreign, lint, nemesis, outside, platforms, simulation, specifications, suites, threads,
 };
@@ -55,16 +56,12 @@ const STEPS: &[Step] = &[
     step(Ci, Background, "clippy", lint::clippy, "clippy on the workspace with all features"),
     step(Ci, Background, "rustdoc", lint::rustdoc, "the API documentation, without warnings"),
     step(Ci, Background, "clippy-outside", lint::clippy_outside, "clippy on the fixtures and on the benchmarks of peers"),
-    step(Ci, Background, "specifications", |project| specifications::check(project, Ci), "TLC on the TLA+ specifications and their seeded bugs"),
-    step(Ci, Foreground, "readme", suites::readme, "the README's test command and example, with the default settings"),
-    step(Ci, Foreground, "tests", suites::all, "the tests of all workspace members, in one build with all features"),
-    step(Ci, Foreground, "tests-multi-paxos", |project| suites::on_engine(project, "multi-paxos"), "the suites that select their engine at run time, on Multi-Paxos"),
-    step(Ci, Foreground, "tests-paxos", |project| suites::on_engine(project, "paxos"), "the same suites on leaderless Paxos"),
+    step(Ci, Foreground, "readme", suites::readme, "the README's test command, which tests the default members"),
+    step(Ci, Foreground, "tests", suites::remaining, "all other tests, in one build with all features"),
     step(Ci, Foreground, "doctests", suites::doctests, "the code in the API documentation and in the manual"),
     step(Ci, Foreground, "simulation", simulation::sample, "a fixed range of seeds on each engine"),
-    step(Ci, Foreground, "traces", |project| specifications::traces(project, Ci), "TLC validates simulated transactions against their specification"),
     step(Ci, Foreground, "nemesis", nemesis::short, "faults in real processes of the bank, partitions on disk, kv, quorate-etcd and SQLite"),
-    step(Ci, Foreground, "released", outside::released, "programs, data and protocols of released versions"),
+    step(Ci, Foreground, "released", outside::released, "programs and data of all releases, and rolling upgrades from the last release"),
     step(Ci, Foreground, "outside", outside::from_git, "the manual's 2 tutorials, with quorate from a git URL"),
 
     step(Full, Background, "features", lint::features, "clippy on the library with each feature alone, and on each program alone"),
@@ -75,14 +72,21 @@ const STEPS: &[Step] = &[
     step(Full, Background, "threads", |project| threads::check(project, &[]), "loom checks the synchronisation between threads"),
     step(Full, Background, "threads-deep", |project| threads::check(project, &["--deep"]), "loom's models with more preemptions"),
     step(Full, Background, "seeded-bugs", simulation::seeded_bugs, "a sample of the seeded bugs must be caught"),
-    step(Full, Background, "specifications-long", |project| specifications::check(project, Full), "TLC with larger bounds and further seeded bugs"),
+    step(Full, Background, "specifications", |project| specifications::check(project, Bounds::Small), "TLC on the TLA+ specifications and their seeded bugs"),
+    step(Full, Background, "specifications-long", |project| specifications::check(project, Bounds::Large), "TLC with larger bounds and further seeded bugs"),
+    step(Full, Foreground, "tests-default-members", suites::default_members, "the tests of the README's command again, with all features"),
+    step(Full, Foreground, "tests-multi-paxos", |project| suites::on_engine(project, "multi-paxos"), "the suites that select their engine at run time, on Multi-Paxos"),
+    step(Full, Foreground, "tests-paxos", |project| suites::on_engine(project, "paxos"), "the same suites on leaderless Paxos"),
     step(Full, Foreground, "tests-ignored", suites::ignored, "the other ignored tests: crashes, damage, random schedules, fixtures"),
     step(Full, Foreground, "nemesis-long", nemesis::long, "all kinds of faults, for each of these systems on each of its engines"),
-    step(Full, Foreground, "traces-long", |project| specifications::traces(project, Full), "more traces, on each engine and with further seeded bugs"),
+    step(Full, Foreground, "traces", |project| specifications::traces(project, Bounds::Small), "TLC validates simulated transactions against their specification"),
+    step(Full, Foreground, "traces-long", |project| specifications::traces(project, Bounds::Large), "more traces, on each engine and with further seeded bugs"),
     step(Full, Foreground, "discovery-long", simulation::discovery, "10 simulated hours of failure detection"),
     step(Full, Foreground, "build-raft", |project| suites::single_engine_build(project, "raft"), "the long tests, in a build with Raft alone and without TLS"),
     step(Full, Foreground, "build-multi-paxos", |project| suites::single_engine_build(project, "multi-paxos"), "the same with Multi-Paxos alone"),
     step(Full, Foreground, "build-paxos", |project| suites::single_engine_build(project, "paxos"), "the same with leaderless Paxos alone"),
+    step(Full, Foreground, "released-older", outside::released_older, "rolling upgrades from the releases before the last, and their programs"),
+    step(Full, Foreground, "readme-programs", outside::readme_programs, "the README's first command and its example, with the default settings"),
     step(Full, Foreground, "packages", outside::from_packages, "the manual's first service, with quorate from the packaged crates"),
     step(Full, Foreground, "install", outside::install, "`cargo install --git` of quorate-kv"),
     step(Full, Foreground, "redis-clients", foreign::redis_clients, "redis-py, node-redis and ioredis against quorate-kv"),

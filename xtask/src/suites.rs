@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use cargo_metadata::camino::Utf8PathBuf;
+use cargo_metadata::{Package, Target};
 use xshell::{Shell, cmd};
 
 use crate::project::{ENGINES, Project, is_installed, set_default};
@@ -24,20 +25,12 @@ pub(crate) struct TestBuild {
 }
 
 impl TestBuild {
-    /// Builds all tests, programs and examples.
+    /// Builds all programs and examples. A step builds the tests that it runs.
     pub(crate) fn new(project: &Project) -> Result<Self> {
-        let features = project.packages().iter().flat_map(|package| package.features.keys());
-        let mut features: Vec<&str> = features.map(String::as_str).collect();
-        features.retain(|name| !name.ends_with("mutations"));
-        features.sort_unstable();
-        features.dedup();
-        let features = format!("--features={}", features.join(","));
-        let arguments =
-            ["--config=.cargo/optimised.toml", "--workspace", &features].map(String::from).to_vec();
-
+        let arguments = select(project, |_| true);
         let (sh, programs) = (project.shell()?, project.target().join("debug"));
         let selected = &arguments;
-        cmd!(sh, "cargo build -q --profile test {selected...} --bins --examples --tests").run()?;
+        cmd!(sh, "cargo build -q --profile test {selected...} --bins --examples").run()?;
         sh.set_var("QUORATE_PROGRAMS", &programs);
         set_default(&sh, "QUORATE_ENGINE", "raft");
         Ok(Self { sh, arguments, programs })
@@ -47,6 +40,55 @@ impl TestBuild {
     fn run(&self, targets: &[String], which: Which) -> Result<()> {
         run_tests(&self.sh, &[&self.arguments, targets].concat(), which)
     }
+}
+
+/// Returns the arguments of Cargo that select these packages with all their features, except the
+/// seeded bugs.
+fn select(project: &Project, is_selected: impl Fn(&Package) -> bool) -> Vec<String> {
+    let mut arguments = vec!["--workspace".to_owned()];
+    for package in project.packages() {
+        if !is_selected(package) {
+            arguments.push(format!("--exclude={}", package.name));
+            continue;
+        }
+        for feature in package.features.keys().filter(|name| !name.ends_with("mutations")) {
+            arguments.push(format!("--features={}/{feature}", package.name));
+        }
+    }
+    arguments
+}
+
+/// Returns whether the README's test command runs the tests of `target`.
+fn is_tested_by_readme(project: &Project, package: &Package, target: &Target) -> bool {
+    let is_long = target.required_features.iter().any(|name| name == "long" || name.ends_with("mutations"));
+    project.is_default_member(package) && !is_long
+}
+
+/// Returns the arguments of Cargo that select the test targets that the README's command runs, or
+/// all other test targets.
+fn select_tests(project: &Project, by_readme: bool) -> Vec<String> {
+    let is_wanted = |package: &Package, target: &Target| {
+        target.test && is_tested_by_readme(project, package, target) == by_readme
+    };
+    // `--lib` selects the libraries of all selected packages. Packages without tests stay selected,
+    // so that the features remain those of the test build.
+    let has_unwanted_library = |package: &Package| {
+        package.targets.iter().any(|target| target.is_lib() && target.test && !is_wanted(package, target))
+    };
+    let mut arguments = select(project, |package| !has_unwanted_library(package));
+    arguments.push("--lib".to_owned());
+    for package in project.packages() {
+        for target in package.targets.iter().filter(|target| is_wanted(package, target)) {
+            if target.is_test() && target.name != "mutations" {
+                arguments.push(format!("--test={}", target.name));
+            } else if target.is_example() {
+                arguments.push(format!("--example={}", target.name));
+            } else if target.is_bin() {
+                arguments.push(format!("--bin={}", target.name));
+            }
+        }
+    }
+    arguments
 }
 
 /// A selection of tests by their `#[ignore]` attribute.
@@ -92,25 +134,25 @@ pub(crate) fn targets<'a>(suites: impl IntoIterator<Item = &'a str>) -> Vec<Stri
     suites.into_iter().map(|suite| format!("--test={suite}")).collect()
 }
 
-/// Runs the README's test command and its example as a newcomer does.
+/// Runs the README's test command.
 pub(crate) fn readme(project: &Project) -> Result<()> {
-    let sh = project.plain_shell()?;
+    let sh = project.shell()?;
     let readme = sh.read_file("README.md")?;
     let block = readme.split_once("<!-- the test command -->\n```sh\n");
     let command =
         block.and_then(|(_, rest)| rest.split_once("\n```")).context("README.md has no test command")?.0;
-    cmd!(sh, "sh -ec {command}").run()?;
-    let printed = cmd!(sh, "cargo run -q --example counter").read()?;
-    ensure!(
-        printed.starts_with("engine raft") && printed.ends_with("c reads 42"),
-        "the counter printed {printed:?}"
-    );
-    Ok(())
+    Ok(cmd!(sh, "sh -ec {command}").run()?)
 }
 
-/// Runs all tests that are not ignored. The suites that select their engine at run time run on Raft.
-pub(crate) fn all(project: &Project) -> Result<()> {
-    TestBuild::new(project)?.run(&["--tests".to_owned()], Which::Default)
+/// Runs the tests that the README's command does not run, except the ignored tests. The suites that
+/// select their engine at run time run on Raft.
+pub(crate) fn remaining(project: &Project) -> Result<()> {
+    run_tests(&TestBuild::new(project)?.sh, &select_tests(project, false), Which::Default)
+}
+
+/// Runs the tests of the README's command with all features. A feature may change their results.
+pub(crate) fn default_members(project: &Project) -> Result<()> {
+    run_tests(&TestBuild::new(project)?.sh, &select_tests(project, true), Which::Default)
 }
 
 /// Runs the suites that select their engine at run time.

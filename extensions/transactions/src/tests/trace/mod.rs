@@ -1,7 +1,7 @@
 //! Traces of simulated runs, which TLC validates against the specification in `spec/splits`.
 //!
 //! The tests write each trace as a TLA+ module into the directory `QUORATE_TRACES`. TLC must accept the files `correct-*.tla`, and must
-//! reject the files `bug-*.tla`. `cargo xtask ci traces` runs the tests and TLC.
+//! reject the files `bug-*.tla`. `cargo xtask full traces` runs the tests and TLC.
 
 pub(crate) mod recorder;
 mod tla;
