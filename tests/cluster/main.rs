@@ -2,10 +2,14 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
+#[cfg(all(feature = "long", feature = "client"))]
+mod clients;
 mod failures;
 mod harness;
 mod hosts;
 mod members;
+#[cfg(feature = "long")]
+mod options;
 mod recovery;
 #[cfg(feature = "paxos")]
 mod registers;

@@ -11,7 +11,7 @@ use quorate::machine::Index;
 use quorate::runtime::StoreId;
 use quorate::storage::{Identity, LogReader, LogStorage, Recovered, SnapshotStorage, StorageError};
 
-use crate::broken::snapshots::{SnapshotFlaw, StoredSnapshots};
+use crate::conformance::broken::snapshots::{SnapshotFlaw, StoredSnapshots};
 
 /// A deliberate bug in a [`ReopenableLog`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

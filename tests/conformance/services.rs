@@ -8,7 +8,7 @@ use quorate::machine::{Failure, Index, LogTime, Member, SerdeSnapshot, Snapshot}
 use quorate::{ApplyContext, StateMachine};
 use testkit::conformance::{self, disk_state_machine, state_machine};
 
-use crate::jobs::{Command, Flaw, JobsFile, JobsInMemory};
+use crate::conformance::jobs::{Command, Flaw, JobsFile, JobsInMemory};
 
 fn commands() -> Vec<Command> {
     (0..40).map(|number| Command::drawn(number * 37, u32::from(number > 10))).collect()

@@ -15,17 +15,16 @@ pub(crate) fn suites(part: &str) -> &'static [(&'static str, &'static [&'static 
     const ON: &str = "--features=consensus-api/mutations";
     const ROOT_ON: &str = "--features=__mutations";
     const RAFT: (&str, &[&str]) = ("protocol tests", &["-p", "quorate-raft", ON]);
-    const PAXOS: (&str, &[&str]) =
-        ("protocol tests", &["-p", "quorate-paxos", ON, "--test", "protocol", "--test", "registers"]);
+    const PAXOS: (&str, &[&str]) = ("protocol tests", &["-p", "quorate-paxos", ON, "--test", "protocol"]);
     const NODE: (&str, &[&str]) =
         ("unit tests", &["-p", "quorate-node", "-p", "quorate-replica", ON, "--lib"]);
     const REPLICA: (&str, &[&str]) =
-        ("replica tests", &["-p", "quorate-tests", ROOT_ON, "--test", "replica"]);
+        ("replica tests", &["-p", "quorate-tests", ROOT_ON, "--test", "components", "replica::"]);
     const VOCABULARY: (&str, &[&str]) =
         ("unit tests", &["-p", "quorate-consensus-api", "--features=mutations"]);
     const FILE: (&str, &[&str]) = ("storage tests", &["-p", "quorate-storage-file", ON]);
     const CONFORMANCE: (&str, &[&str]) =
-        ("conformance", &["-p", "quorate-tests", ROOT_ON, "--test", "conformance", "file"]);
+        ("conformance", &["-p", "quorate-tests", ROOT_ON, "--test", "components", "conformance::file"]);
     const FILES_OF_GROUPS: (&str, &[&str]) =
         ("storage tests of groups", &["-p", "quorate-storage-file", ON, "--test", "storage", "groups::"]);
     const HOST: (&str, &[&str]) =

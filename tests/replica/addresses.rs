@@ -10,8 +10,8 @@ use quorate::engine::{Engine, EntryKind, Time};
 use quorate::machine::{Index, LogTime};
 use quorate::transport::{ConnectionState, Frame, PeerConnection};
 
-use crate::pair::kind;
-use crate::trio::Trio;
+use crate::replica::pair::kind;
+use crate::replica::trio::Trio;
 
 // Frame kinds; see `docs/wire-format.md`.
 const VERSION: u8 = 11;

@@ -6,8 +6,8 @@ use node::AdminRequest;
 use quorate::engine::Engine;
 use quorate::{Error, NodeId};
 
-use crate::pair::Pair;
-use crate::trio::{STEP, Trio};
+use crate::replica::pair::Pair;
+use crate::replica::trio::{STEP, Trio};
 
 // Frame kinds; see `docs/wire-format.md`.
 const ADMIN_REQUEST: u8 = 8;

@@ -10,7 +10,7 @@ use quorate::runtime::Role;
 use quorate::storage::DiskSpace;
 use quorate::{Error, NodeId};
 
-use crate::pair::{Pair, mark, member};
+use crate::replica::pair::{Pair, mark, member};
 
 /// The frame kind of the leader's response to a follower's read.
 const READ_RESPONSE: u8 = 5;

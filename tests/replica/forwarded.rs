@@ -12,7 +12,7 @@ use quorate::storage::SessionOp;
 use quorate::{ApplyContext, Error, NodeConfig, NodeId, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 
-use crate::trio::{HANDSHAKE, STEP, Trio};
+use crate::replica::trio::{HANDSHAKE, STEP, Trio};
 
 // Frame kinds; see `docs/wire-format.md`.
 const FORWARD: u8 = 2;

@@ -8,8 +8,8 @@ use quorate::engine::Engine;
 use quorate::runtime::Role;
 use quorate::storage::DiskSpace;
 
-use crate::pair::Pair;
-use crate::trio::Trio;
+use crate::replica::pair::Pair;
+use crate::replica::trio::Trio;
 
 /// The follower accepts no entries, because its votes would have to wait behind their writes.
 pub(crate) fn follower_with_full_disk_refuses_entries_and_keeps_following<E: Engine>() {

@@ -6,8 +6,8 @@ use node::AdminRequest;
 use quorate::engine::Engine;
 use quorate::runtime::Role;
 
-use crate::pair::Pair;
-use crate::trio::Trio;
+use crate::replica::pair::Pair;
+use crate::replica::trio::Trio;
 
 /// No time passes, so no election timeout expires.
 pub(crate) fn stopping_leader_transfers_leadership<E: Engine>() {

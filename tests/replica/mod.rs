@@ -1,7 +1,5 @@
 //! Regression tests with replicas that are driven step by step, without a runtime. Each test listed here runs once per engine.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
-
 mod addresses;
 mod admin_requests;
 mod apply_ahead;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate::Raft;
 use quorate::runtime::Role;
 
-use crate::trio::Trio;
+use crate::replica::trio::Trio;
 
 /// Starts a cluster, and also returns the IDs of the leader and the 2 followers.
 fn with_leader() -> (Trio<Raft>, u64, [u64; 2]) {

@@ -12,7 +12,7 @@ use quorate::transport::{Frame, Incarnation};
 use quorate::{Error, NodeConfig, NodeId};
 use testkit::protocol::voters;
 
-use crate::stepped::{SteppedReplica, Store};
+use crate::replica::stepped::{SteppedReplica, Store};
 
 /// The store ID of every member.
 const STORE: StoreId = StoreId(1);

@@ -9,8 +9,8 @@ use quorate::storage::DiskSpace;
 use quorate::transport::{Frame, TransportEvent};
 use quorate::{NodeConfig, NodeId};
 
-use crate::pair::kind;
-use crate::trio::{HANDSHAKE, STEP, Trio};
+use crate::replica::pair::kind;
+use crate::replica::trio::{HANDSHAKE, STEP, Trio};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// The frame kind of a placement report.

@@ -7,8 +7,8 @@ use quorate::engine::Engine;
 use quorate::machine::LogTime;
 use quorate::transport::{Frame, TransportEvent};
 
-use crate::pair::kind;
-use crate::trio::{STEP, Trio};
+use crate::replica::pair::kind;
+use crate::replica::trio::{STEP, Trio};
 
 const A_WHILE: Duration = Duration::from_secs(10);
 

@@ -9,8 +9,8 @@ use quorate::machine::{Index, LogTime};
 use quorate::storage::SessionOp;
 use tests::sum::Sum;
 
-use crate::pair::member;
-use crate::stepped::SteppedReplica;
+use crate::replica::pair::member;
+use crate::replica::stepped::SteppedReplica;
 
 /// A single-node cluster with a wall clock and a real [`Applier`].
 struct SingleNode<E: Engine> {

@@ -7,7 +7,7 @@ use quorate::Error;
 use quorate::engine::Engine;
 use quorate::machine::Index;
 
-use crate::pair::{Pair, mark, member};
+use crate::replica::pair::{Pair, mark, member};
 
 /// Returns the number of snapshots that the leader has requested from its state machine.
 fn snapshots_requested<E: Engine>(pair: &Pair<E>) -> usize {

@@ -14,8 +14,8 @@ use quorate::transport::{Frame, Incarnation, Lane, TransportEvent};
 use quorate::{Error, NodeConfig, NodeId};
 use testkit::protocol::voters;
 
-use crate::pair::kind;
-use crate::stepped::{SteppedReplica, Store};
+use crate::replica::pair::kind;
+use crate::replica::stepped::{SteppedReplica, Store};
 
 /// A cluster of 3 replicas in virtual time, which a test steps by hand.
 pub(crate) struct Trio<E: Engine> {

@@ -7,7 +7,7 @@ use quorate::admin::Membership;
 use quorate::engine::Engine;
 use quorate::{Error, NodeId};
 
-use crate::trio::{STEP, Trio};
+use crate::replica::trio::{STEP, Trio};
 
 const LONG: Duration = Duration::from_secs(60);
 

@@ -2,6 +2,10 @@
 //!
 //! Suites that start many programs or sockets do not use these macros. They run on the [`selected`](crate::selected) engine.
 
+use std::ffi::OsStr;
+use std::panic::Location;
+use std::path::Path;
+
 use quorate::engine::{Capabilities, Engine, EngineName};
 
 /// Calls a macro once per compiled-in engine. The arguments are a module name, the engine's type, and the tokens after the colon.
@@ -104,10 +108,12 @@ const SKIPS: &str = include_str!("../skips.txt");
 /// Returns true if engine `E` can run `test`, which may also name a part of a test.
 ///
 /// Prints the engine's name and any skip. Panics if `tests/skips.txt` disagrees.
+#[track_caller]
 pub fn can_take<E: Engine>(test: &str, needs: Needs) -> bool {
     is_capable(E::NAME, E::CAPABILITIES, test, needs)
 }
 
+#[track_caller]
 pub(crate) fn is_capable(engine: EngineName, capabilities: Capabilities, test: &str, needs: Needs) -> bool {
     let lack = needs.lack(capabilities);
     match lack {
@@ -120,9 +126,10 @@ pub(crate) fn is_capable(engine: EngineName, capabilities: Capabilities, test: &
     lack.is_none()
 }
 
-/// Returns the name of the running test binary, without the hash that Cargo appends.
-fn suite() -> String {
-    let program = std::env::current_exe().expect("a running program has a path");
-    let name = program.file_stem().unwrap_or_default().to_string_lossy();
-    name.rsplit_once('-').map_or_else(|| name.to_string(), |(name, _)| name.to_owned())
+/// Returns the caller's suite: the directory below `tests` that has the caller's source file.
+#[track_caller]
+fn suite() -> &'static str {
+    let directories = Path::new(Location::caller().file()).iter();
+    let suite = directories.skip_while(|name| *name != "tests").nth(1);
+    suite.and_then(OsStr::to_str).expect("the caller is in a suite")
 }

@@ -58,6 +58,7 @@ pub fn capabilities() -> Capabilities {
 }
 
 /// Returns true if the selected engine can run `test`. See [`engines::can_take`](crate::engines::can_take).
+#[track_caller]
 pub fn can_take(test: &str, needs: Needs) -> bool {
     is_capable(name(), capabilities(), test, needs)
 }

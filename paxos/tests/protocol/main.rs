@@ -1,4 +1,4 @@
-//! Protocol tests of the Paxos engines, which control every message and write.
+//! Protocol tests of the Paxos engines and of registers, which control every message and write.
 
 /// Defines, for each name, a predicate that returns true if a packet's body matches the pattern.
 macro_rules! packet_predicates {
@@ -10,6 +10,8 @@ macro_rules! packet_predicates {
 }
 
 mod logs;
+mod messages;
 mod multi;
 mod random;
+mod registers;
 mod single;

@@ -21,6 +21,7 @@ mod matrix;
 mod ownership;
 mod panics;
 mod permissions;
+mod processes;
 mod received_snapshots;
 mod recycled_space;
 mod regressions;
@@ -32,3 +33,6 @@ mod smb;
 mod snapshots;
 mod submit_and_wait;
 mod validation;
+#[allow(dead_code, unreachable_pub, reason = "shared with other tests")]
+#[path = "../../../tests/support/wait.rs"]
+mod wait;

@@ -3,7 +3,6 @@
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -15,6 +14,7 @@ use tempfile::tempdir;
 
 use crate::groups::host::{mark, vote};
 use crate::harness::*;
+use crate::wait::eventually_blocking;
 
 /// Returns a configuration whose scrub runs continuously.
 fn scrubbing() -> FileLogConfig {
@@ -27,26 +27,15 @@ fn findings(log: &FileLog) -> Findings {
     findings
 }
 
-fn wait_for<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
-        if let Some(found) = attempt() {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "timed out waiting for {what}");
-        sleep(Duration::from_millis(5));
-    }
-}
-
 fn wait_for_damage(log: &FileLog, file: &Path) -> Condition {
     let is_of_file = |found: &Condition| found.subject == file.display().to_string();
-    let damage = wait_for("the damage", || findings(log).conditions.into_iter().find(is_of_file));
+    let damage = eventually_blocking("the damage", || findings(log).conditions.into_iter().find(is_of_file));
     assert_eq!(damage.kind, ProblemKind::DataDamaged);
     damage
 }
 
 fn wait_until_intact(log: &FileLog) {
-    wait_for("the damage to clear", || findings(log).conditions.is_empty().then_some(()));
+    eventually_blocking("the damage to clear", || findings(log).conditions.is_empty());
     assert_eq!(log.needed_repair(), Repair::default());
 }
 
@@ -82,10 +71,12 @@ fn snapshot_file(directory: &Path, index: u64) -> PathBuf {
 fn disk_usage_of_idle_log_follows_files() {
     let directory = tempdir().unwrap();
     let (log, _) = open_at(directory.path(), threaded_config().scrub_bytes_per_second(0)).unwrap();
-    let usage = wait_for("the disk usage", || findings(&log).disk);
+    let usage = eventually_blocking("the disk usage", || findings(&log).disk);
     assert!(usage.data_bytes < 1 << 20 && usage.free_bytes <= usage.capacity_bytes, "{usage:?}");
     write_snapshot(&log, 1, 1 << 20);
-    wait_for("the snapshot to count", || findings(&log).disk.filter(|usage| usage.data_bytes > 1 << 20));
+    eventually_blocking("the snapshot to count", || {
+        findings(&log).disk.filter(|usage| usage.data_bytes > 1 << 20)
+    });
 }
 
 #[test]
@@ -115,8 +106,9 @@ fn damaged_entry_is_reported_until_compacted() {
         write(&mut log, 30, vote(7));
         let file = flip_in_segment(directory.path(), &[damaged as u8; 400]);
         assert!(wait_for_damage(&log, &file).cause.contains(" is damaged at byte "));
-        let upto =
-            wait_for("the repair", || Some(log.needed_repair().compact_upto.0).filter(|upto| *upto > 0));
+        let upto = eventually_blocking("the repair", || {
+            Some(log.needed_repair().compact_upto.0).filter(|upto| *upto > 0)
+        });
         assert!(upto >= damaged - 1, "{upto}");
         write(&mut log, 31, [compact(upto, 1)].into_iter().collect());
         wait_until_intact(&log);
@@ -135,7 +127,7 @@ fn damaged_vote_in_current_segment_is_written_again() {
     let (mut log, _) = open_at(directory.path(), scrubbing()).unwrap();
     write(&mut log, 1, vote(NUMBER));
     let file = flip_in_segment(directory.path(), &NUMBER.to_le_bytes());
-    wait_for("the segment to be removed", || (!file.exists()).then_some(()));
+    eventually_blocking("the segment to be removed", || !file.exists());
     wait_until_intact(&log);
     drop(log);
     let (_, recovered) = open_at(directory.path(), threaded_config()).unwrap();
@@ -160,7 +152,7 @@ fn damaged_snapshot_is_reported_until_newer_snapshot() {
         let file = snapshot_file(directory.path(), index);
         damage(&file);
         // A pass that had the file open may see the damage in another way first.
-        wait_for(cause, || wait_for_damage(&log, &file).cause.contains(cause).then_some(()));
+        eventually_blocking(cause, || wait_for_damage(&log, &file).cause.contains(cause));
         assert_eq!(log.needed_repair().damaged_snapshot, Some(Index(index)));
     }
 }

@@ -9,7 +9,7 @@ use quorate::engine::Engine;
 use quorate::runtime::Role;
 use quorate::{Client, ClientListener, Error, NodeId};
 
-use crate::cluster::{Cluster, Counter};
+use super::served::{Cluster, Counter};
 
 fn secret(permission: Permission) -> Secret {
     Secret::new(format!("a secret of those who {permission}")).unwrap()

@@ -7,12 +7,12 @@ use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::engine::Engine;
 use tests::authority::Authority;
 
-use crate::cluster::{Cluster, Counter, LONG};
+use super::served::{Cluster, Counter, LONG};
 
 tests::on_every_engine! { tests::each: clients_and_operators_use_tls }
 
 fn clients_and_operators_use_tls<E: Engine>() {
-    crate::run(encrypted::<E>);
+    super::run(encrypted::<E>);
 }
 
 async fn encrypted<E: Engine>() {

@@ -1,6 +1,6 @@
 //! Exactly-once execution of client commands under faults.
 //!
-//! `QUORATE_CLIENT_SECONDS=600 cargo test --release --features long --test clients exactly_once` runs the first test for longer.
+//! `QUORATE_CLIENT_SECONDS=600 cargo test --release --features long --test cluster exactly_once` runs the first test for longer.
 //! These tests shut members down. `tests/nemesis` kills processes instead.
 
 use std::collections::BTreeSet;
@@ -15,7 +15,7 @@ use quorate::engine::Engine;
 use quorate::{Client, NodeId};
 use testkit::Random;
 
-use crate::cluster::{Cluster, Counter, LONG};
+use super::served::{Cluster, Counter, LONG};
 
 /// Returns the duration of the fault test: `QUORATE_CLIENT_SECONDS`, or 15 s, which is enough for several faults.
 pub(crate) fn duration() -> Duration {

@@ -12,7 +12,7 @@ use quorate::{Client, Error, ReadLevel};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::cluster::{Cluster, Counter, LONG};
+use super::served::{Cluster, Counter, LONG};
 
 fn client_config() -> ClientConfig {
     ClientConfig::default().deadline(Duration::from_secs(20))

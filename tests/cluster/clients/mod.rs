@@ -1,16 +1,14 @@
 //! Remote clients: exactly-once execution under restarts, partitions and lost responses, and client listeners with invalid input.
 //! Each test listed here runs once per engine.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
-
 mod access;
 mod backups;
-mod cluster;
 #[cfg(feature = "tls")]
 mod encrypted;
 mod exactly_once;
 mod listeners;
-#[cfg(all(unix, feature = "tcp"))]
+mod served;
+#[cfg(unix)]
 mod streams;
 
 fn run(test: impl AsyncFnOnce()) {
@@ -46,7 +44,7 @@ tests::on_every_engine! { tests::mount:
     }
 }
 
-#[cfg(all(unix, feature = "tcp"))]
+#[cfg(unix)]
 mod on_streams {
     use super::*;
 

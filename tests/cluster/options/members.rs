@@ -14,8 +14,8 @@ use storage_file::simulated::SimulatedDisk;
 use testkit::Random;
 use tokio::time::{sleep, timeout};
 
-use crate::awaited::{Awaited, await_apply_threads};
-use crate::values::{Choose, ENDS, assert_none, drawn, ends, names, seeds};
+use super::awaited::{Awaited, await_apply_threads};
+use super::values::{Choose, ENDS, assert_none, drawn, ends, names, seeds};
 use tests::virtual_clock::{NEVER, VirtualClock};
 use tests::watched::Watched;
 

@@ -1,10 +1,10 @@
 //! Every configuration that passes validation works: the cluster serves clients, and does little work when idle.
 
 mod awaited;
-#[cfg(all(feature = "tcp", feature = "file", feature = "client"))]
+#[cfg(feature = "client")]
 mod io_counter;
 mod members;
-#[cfg(all(feature = "tcp", feature = "file", feature = "client"))]
+#[cfg(feature = "client")]
 mod served;
 mod values;
 
@@ -24,7 +24,7 @@ async fn option_out_of_range_prevents_start() {
     use quorate::config::{MultiPaxosConfig, RaftConfig};
     use quorate::{MultiPaxos, NodeConfig, Raft};
 
-    use crate::members::refusal;
+    use self::members::refusal;
 
     let too_short = Duration::from_nanos(1);
     let of_raft = |config| refusal::<Raft>(NodeConfig::default(), config);

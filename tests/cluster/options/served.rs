@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::io_counter::IoCounter;
-use crate::values::{Choose, assert_none, ends};
+use super::io_counter::IoCounter;
+use super::values::{Choose, assert_none, ends};
 
 /// A state machine that counts the bytes of its commands. A query returns the count and a payload of the requested size.
 ///

@@ -5,7 +5,7 @@ mod transports;
 
 use testkit::conformance::{self, Broken};
 
-use crate::reopenable_log::{Flaw, ReopenableLog, SharedDisk, lock};
+use crate::conformance::reopenable_log::{Flaw, ReopenableLog, SharedDisk, lock};
 use snapshots::SnapshotFlaw;
 
 #[track_caller]

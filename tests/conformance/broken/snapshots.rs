@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use quorate::engine::SnapshotMark;
 use quorate::storage::{IncomingSnapshot, SnapshotReader, SnapshotStorage, SnapshotWriter, StorageError};
 
-use crate::reopenable_log::{SharedDisk, lock};
+use crate::conformance::reopenable_log::{SharedDisk, lock};
 
 /// A deliberate bug in [`StoredSnapshots`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -10,7 +10,7 @@ use quorate_paxos::register::{
     self, Answer, Body, Change, ChangeId, Message, RequestId, RequestOutcome, Timeouts,
 };
 
-use crate::member::Member;
+use super::member::Member;
 
 /// A request in the history, with the logical time of its invocation (`at`), and the time and outcome of its completion (`ended`).
 #[derive(Clone, Debug)]

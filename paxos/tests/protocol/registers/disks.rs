@@ -6,9 +6,9 @@ use bytes::{Bytes, BytesMut};
 use consensus_api::{Generation, Message as _, NodeId, StoreId, Time};
 use quorate_paxos::register::{Body, Change, Message, RequestOutcome, State};
 
-use crate::cluster::{Cluster, Packet};
-use crate::member::Member;
-use crate::partially_accepted;
+use super::cluster::{Cluster, Packet};
+use super::member::Member;
+use super::partially_accepted;
 
 /// Nodes 1 and 2 hold a value, and node 2 loses its disk. Node 2 and node 3, which was partitioned, now form a majority without the value.
 /// They must neither serve a read nor write another value.

@@ -3,7 +3,7 @@
 
 mod cluster;
 mod disks;
-#[path = "../simulated/member.rs"]
+#[path = "../../simulated/member.rs"]
 mod member;
 
 use std::time::Duration;

@@ -2,7 +2,7 @@
 
 use std::io::BufRead;
 
-use crate::writer::{Failing, entries_in, kill, read_acks, start};
+use super::writer::{Failing, entries_in, kill, read_acks, start};
 
 #[test]
 fn acknowledged_entries_survive_kill_under_load() {
@@ -15,7 +15,7 @@ fn acknowledged_entries_survive_kill_under_load() {
         kill(&mut child);
         let (acked_later, _) = read_acks(&mut output, usize::MAX);
         #[cfg(feature = "tool")]
-        assert!(crate::tool::verify(directory.path()).contains("clean: store"));
+        assert!(super::tool::verify(directory.path()).contains("clean: store"));
         let found = entries_in(directory.path());
         assert!(
             found >= acked.max(acked_later).max(previous_count),

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use consensus_api::{Generation, Index, LogStorage, Membership, NodeId, Op, SnapshotMark, WriteSeq};
 use serde_json::Value;
 
+use super::writer::{entries_in, entry, kill, log_config, read_acks, start};
+use crate::groups::host::{Host, mark, vote};
 use crate::harness::{block_on, copy_directory, open_at};
-use crate::host::{Host, mark, vote};
-use crate::writer::{entries_in, entry, kill, log_config, read_acks, start};
 
 fn run(arguments: &[&str], directory: &Path) -> Output {
     Command::new(env!("CARGO_BIN_EXE_quorate-log")).args(arguments).arg(directory).output().unwrap()

@@ -37,7 +37,7 @@ pub(crate) enum Failing {
 pub(crate) fn start(directory: &Path, failing: Option<Failing>) -> (Child, BufReader<ChildStdout>) {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command
-        .args(["writer::child_process_writes_until_killed_or_failed", "--exact", "--nocapture"])
+        .args(["processes::writer::child_process_writes_until_killed_or_failed", "--exact", "--nocapture"])
         .env(DIRECTORY, directory);
     match failing {
         Some(Failing::Syncs(at)) => drop(command.env(FAILS_AT, format!("sync {at}"))),
