@@ -11,12 +11,13 @@ use futures::future::{join_all, try_join_all};
 use quorate::config::{ApplyOn, FileLogConfig, HostConfig, RecoveryMode};
 use quorate::engine::Engine;
 use quorate::host::{GroupId, SharedFileLog};
-use quorate::local::{LocalNetwork, MemoryLog, SharedMemoryLog};
+use quorate::local::{LocalNetwork, SharedMemoryLog};
 use quorate::machine::Index;
 use quorate::transport::ConnectionState;
-use quorate::{Error, FileLog, Host, Node, NodeConfig, ReadLevel, StartError, Tcp};
-use tests::sum::Sum;
-use tests::wait_while;
+use quorate::{Error, FileLog, Host, Node, NodeConfig, ReadLevel, StartError};
+use tests::sum::{Sum, read_sum};
+use tests::wait::eventually;
+use tests::{ClusterSetup, TcpNetwork, lone_node};
 
 const IDS: [u64; 3] = [1, 2, 3];
 
@@ -34,46 +35,34 @@ fn local_hosts<E: Engine>() -> [Host<E>; 3] {
     IDS.map(|id| local_host(&network, id, HostConfig::default()))
 }
 
-async fn real_hosts<E: Engine>(directory: &Path) -> Vec<Host<E>> {
-    let listeners = try_join_all(IDS.map(|_| Tcp::listen("127.0.0.1:0"))).await.unwrap();
-    let peers: Vec<_> =
-        IDS.iter().zip(&listeners).map(|(id, it)| (*id, it.local_addr().to_string())).collect();
-    let host = |(id, listener): (u64, quorate::transport::TcpListener)| {
+fn real_hosts<E: Engine>(directory: &Path) -> [Host<E>; 3] {
+    let network = TcpNetwork::new(IDS);
+    IDS.map(|id| {
         let logs = SharedFileLog::open(directory.join(id.to_string())).unwrap();
-        let host = Host::builder("shop", id).storage(logs).transport(listener.with_peers(id, &peers[..]));
+        let host = Host::builder("shop", id).storage(logs).transport(network.transport(id));
         host.engine::<E>().group_config(short_heartbeat()).start().unwrap()
-    };
-    IDS.into_iter().zip(listeners).map(host).collect()
+    })
 }
 
 fn group<E: Engine>(hosts: &[Host<E>], group: u32) -> Vec<Node<Sum>> {
     hosts.iter().map(|host| host.group(group, IDS, Sum(0)).start().unwrap()).collect()
 }
 
-/// Reads the sum. Retries, because an election can be slow on a loaded machine.
-async fn sum(node: &Node<Sum>) -> u64 {
-    loop {
-        if let Ok(sum) = node.read(|sum| sum.0).await {
-            return sum;
-        }
-    }
-}
-
 async fn add(node: &Node<Sum>, add: u64) -> u64 {
-    sum(node).await;
+    read_sum(node).await;
     node.propose(add).await.unwrap()
 }
 
 pub(crate) async fn groups_sharing_port_and_log_stay_isolated_across_restart<E: Engine>() {
     let directory = tempfile::tempdir().unwrap();
     for incarnation in 1..=2 {
-        let hosts = real_hosts::<E>(directory.path()).await;
+        let hosts = real_hosts::<E>(directory.path());
         assert!(hosts[0].groups().into_iter().eq((0..12).map(GroupId).filter(|_| incarnation == 2)));
         let groups: Vec<_> = (0..12).map(|number| group(&hosts, number)).collect();
         let visits = (0..).zip(&groups).map(async |(number, members)| {
             assert_eq!(members[0].group(), GroupId(number as u32));
             assert_eq!(add(&members[number % 3], number as u64).await, incarnation * number as u64);
-            assert_eq!(sum(&members[(number + 1) % 3]).await, incarnation * number as u64);
+            assert_eq!(read_sum(&members[(number + 1) % 3]).await, incarnation * number as u64);
             if number % 2 == 0 {
                 members[number % 3].take_snapshot().await.unwrap();
             }
@@ -87,36 +76,38 @@ pub(crate) async fn groups_sharing_port_and_log_stay_isolated_across_restart<E: 
 
 pub(crate) async fn group_0_started_after_connections_records_addresses<E: Engine>() {
     let directory = tempfile::tempdir().unwrap();
-    let hosts = real_hosts::<E>(directory.path()).await;
+    let hosts = real_hosts::<E>(directory.path());
     let open_connections = |host: &Host<E>| {
         host.status().connections.iter().filter(|it| it.reach == ConnectionState::Open).count()
     };
-    wait_while(|| hosts.iter().any(|host| open_connections(host) < 2)).await;
+    eventually("all connections open", async || hosts.iter().all(|host| open_connections(host) >= 2)).await;
     // Once another group has a leader, the hosts have handled their connection events.
-    sum(&group(&hosts, 1)[0]).await;
+    read_sum(&group(&hosts, 1)[0]).await;
 
     let members = group(&hosts, 0);
-    let lacks_address = |(host, member): (&Host<E>, &Node<Sum>)| {
+    let has_addresses = |(host, member): (&Host<E>, &Node<Sum>)| {
         let membership = member.status().membership;
-        host.status().connections.iter().any(|it| membership.address(it.peer) != Some(&*it.address))
+        host.status().connections.iter().all(|it| membership.address(it.peer) == Some(&*it.address))
     };
-    let recorded = wait_while(|| hosts.iter().zip(&members).any(lacks_address));
-    tokio::time::timeout(Duration::from_secs(60), recorded).await.expect("the leader records all addresses");
+    eventually("the leader records all addresses", async || hosts.iter().zip(&members).all(has_addresses))
+        .await;
 }
 
 pub(crate) async fn idle_groups_quiesce_and_wake_on_request<E: Engine>() {
     let hosts = local_hosts::<E>();
     let groups: Vec<_> = (1..=6).map(|number| group(&hosts, number)).collect();
     for round in 0..3 {
-        wait_while(|| hosts.iter().any(|host| host.status().resting < 6)).await;
+        eventually("all groups quiesce", async || hosts.iter().all(|host| host.status().resting >= 6)).await;
         for (number, members) in (1..).zip(&groups) {
             let stale = ReadLevel::AtLeast(members[round].status().applied);
             assert_eq!(members[round].read_at(stale, |sum| sum.0).await, Ok(round as u64 * number));
             assert_eq!(members[round].propose(number).await, Ok((round as u64 + 1) * number));
         }
     }
-    wait_while(|| hosts.iter().map(|host| host.status().leading).sum::<usize>() != 6).await;
-    wait_while(|| hosts.iter().any(|host| host.resting(3) != Some(groups[2][0].status().generation))).await;
+    let leaders = || hosts.iter().map(|host| host.status().leading).sum::<usize>();
+    eventually("a leader for each group", async || leaders() == 6).await;
+    let is_quiescent = |host: &Host<E>| host.resting(3) == Some(groups[2][0].status().generation);
+    eventually("group 3 quiesces", async || hosts.iter().all(is_quiescent)).await;
 
     // A read that the local state can serve does not prevent quiescence.
     add(&groups[0][0], 1).await;
@@ -137,11 +128,11 @@ pub(crate) async fn host_heartbeat_does_not_confirm_stopped_replica<E: Engine>()
     let leader = members[0].wait_for_leader().await.unwrap().0 as usize - 1;
     let (dead, third) = (&members[(leader + 1) % 3], &members[(leader + 2) % 3]);
     dead.shutdown().await;
-    wait_while(|| hosts[leader].resting(1).is_none()).await;
+    eventually("the leader quiesces", async || hosts[leader].resting(1).is_some()).await;
     tokio::time::sleep(Duration::from_millis(1100)).await; // let the stopped replica's last response age
     let refusal = members[leader].remove(third.id()).await.unwrap_err().to_string();
     assert!(refusal.contains(&format!("node {} does not answer", dead.id())), "{refusal}");
-    wait_while(|| hosts[leader].resting(1).is_none()).await;
+    eventually("the leader quiesces", async || hosts[leader].resting(1).is_some()).await;
     tokio::time::sleep(Duration::from_millis(1100)).await;
     members[leader].remove(dead.id()).await.unwrap();
 }
@@ -150,14 +141,14 @@ pub(crate) async fn quiescent_group_removal_after_replica_failure_is_refused<E: 
     let hosts = local_hosts::<E>();
     let members = group(&hosts, 1);
     add(&members[0], 1).await;
-    wait_while(|| hosts.iter().any(|host| host.resting(1).is_none())).await;
+    eventually("quiescence", async || hosts.iter().all(|host| host.resting(1).is_some())).await;
     let leader = members[0].wait_for_leader().await.unwrap().0 as usize - 1;
     let (failed, healthy) = (&members[(leader + 1) % 3], &members[(leader + 2) % 3]);
     failed.shutdown().await;
     let refusal = healthy.remove(healthy.id()).await.unwrap_err().to_string();
     assert!(refusal.contains(&format!("node {} does not answer", failed.id())), "{refusal}");
     add(healthy, 1).await;
-    wait_while(|| hosts[leader].resting(1).is_none()).await;
+    eventually("the leader quiesces", async || hosts[leader].resting(1).is_some()).await;
     healthy.remove(failed.id()).await.unwrap();
 }
 
@@ -185,7 +176,7 @@ pub(crate) async fn host_with_damaged_log_does_not_bootstrap_group<E: Engine>() 
     start().shutdown().await;
     let node = start().group(7, [1], Sum(0)).start().unwrap();
     let is_refused = || node.status().notes.iter().any(|note| note.contains("was damaged"));
-    wait_while(|| !is_refused() && node.status().commit.0 == 0).await;
+    eventually("a refusal or a commit", async || is_refused() || node.status().commit.0 > 0).await;
     assert!(is_refused(), "the group has bootstrapped again without its data: {:?}", node.status());
 }
 
@@ -197,37 +188,37 @@ pub(crate) async fn group_restarts_only_after_stop_or_removal<E: Engine>() {
     assert!(matches!(start(), Err(StartError::Group { group: GroupId(7), .. })));
     node.shutdown().await;
     let node = start().unwrap();
-    assert_eq!(sum(&node).await, 5);
+    assert_eq!(read_sum(&node).await, 5);
     let store = node.status().membership.store(1.into());
     host.remove(7).await.unwrap();
     assert!(node.status().stopped.is_some() && host.groups().is_empty());
     let node = start().unwrap();
     assert_eq!(add(&node, 1).await, 1);
-    wait_while(|| node.status().membership.store(1.into()).is_none()).await;
+    eventually("the new store ID", async || node.status().membership.store(1.into())).await;
     assert_ne!(node.status().membership.store(1.into()), store);
     drop(node);
-    wait_while(|| host.status().groups > 0).await;
+    eventually("the group stops", async || host.status().groups == 0).await;
 }
 
 pub(crate) async fn standalone_node_is_member_of_group_0<E: Engine>() {
-    let network = LocalNetwork::new();
-    let hosts = [1, 2].map(|id| local_host::<E>(&network, id, HostConfig::default()));
-    let alone =
-        Node::builder("shop", 3, IDS, Sum(0)).storage(MemoryLog::new()).transport(network.transport(3));
-    let alone = alone.engine::<E>().config(short_heartbeat()).start().unwrap();
+    let setup = ClusterSetup::<E>::new("shop", IDS).config(short_heartbeat());
+    let hosts = [1, 2].map(|id| local_host::<E>(&setup.network, id, HostConfig::default()));
+    let alone = setup.start_node(3, Sum(0));
     let (first, others) =
         (group(&hosts, 0), hosts.each_ref().map(|host| host.group(1, [1, 2], Sum(0)).start().unwrap()));
     assert_eq!((add(&alone, 2).await, add(&others[0], 3).await), (2, 3));
-    wait_while(|| E::CAPABILITIES.leader && hosts.iter().any(|host| host.resting(1).is_none())).await;
+    if E::CAPABILITIES.leader {
+        eventually("quiescence", async || hosts.iter().all(|host| host.resting(1).is_some())).await;
+    }
     assert_eq!(hosts.each_ref().map(|host| host.resting(0)), [None; 2]);
-    assert_eq!(sum(&first[1]).await, 2);
+    assert_eq!(read_sum(&first[1]).await, 2);
     assert!(!alone.status().notes.iter().any(|note| note.contains("invalid frame")));
 }
 
 /// Blocks the state machine until the sender of `until` is dropped. Returns once the state machine is blocked.
 async fn hang(node: &Node<Sum>, until: Arc<Mutex<Receiver<()>>>) {
     let (hangs, hung) = tokio::sync::oneshot::channel();
-    sum(node).await;
+    read_sum(node).await;
     drop(node.read(move |_| (hangs.send(()), until.lock().unwrap().recv())));
     hung.await.unwrap();
 }
@@ -252,14 +243,14 @@ pub(crate) async fn hung_state_machine_blocks_no_other_group<E: Engine>() {
 pub(crate) async fn groups_share_request_budget_of_host<E: Engine>() {
     let host = local_host::<E>(&LocalNetwork::new(), 1, HostConfig::default().request_bytes_max(1 << 10));
     let groups: Vec<_> = (1..=4).map(|number| host.group(number, [1], Sum(0)).start().unwrap()).collect();
-    join_all(groups.iter().map(sum)).await;
+    join_all(groups.iter().map(read_sum)).await;
     // Each request uses at least 128 bytes of the budget.
     let admitted: Vec<_> = (0..7).map(|_| groups[0].try_propose(1)).collect();
     assert!(matches!(groups[1].try_propose(1).await, Err(Error::Busy { .. })));
     let waiting = (0..200).map(|number| groups[1 + number % 3].propose(1));
     try_join_all(waiting.collect::<Vec<_>>()).await.unwrap();
     try_join_all(admitted).await.unwrap();
-    assert_eq!(join_all(groups.iter().map(sum)).await, [7, 67, 67, 66]);
+    assert_eq!(join_all(groups.iter().map(read_sum)).await, [7, 67, 67, 66]);
     // A group that stops releases its share of the budget.
     let refused: Vec<_> = (0..20).map(|_| groups[0].propose(1)).collect();
     groups[0].fail("stopped by the test".to_owned());
@@ -292,8 +283,7 @@ pub(crate) async fn host_after_last_group_dropped_unlocks_directory<E: Engine>()
     drop(host);
     assert_eq!(add(&node, 3).await, 3, "the group keeps its host");
     drop(node);
-    wait_while(|| FileLog::open(directory.path()).is_err()).await;
-    let alone = Node::builder("shop", 1, [1], Sum(0)).storage(FileLog::open(directory.path()).unwrap());
-    let alone = alone.transport(LocalNetwork::new().transport(1)).engine::<E>().start().unwrap();
-    assert_eq!(sum(&alone).await, 3, "a standalone node can open a directory with only group 0");
+    let log = eventually("the directory is unlocked", async || FileLog::open(directory.path())).await;
+    let alone = lone_node("shop", Sum(0)).storage(log).engine::<E>().start().unwrap();
+    assert_eq!(read_sum(&alone).await, 3, "a standalone node can open a directory with only group 0");
 }

@@ -12,6 +12,8 @@ use quorate::registers::{Change, RegisterError, Registers, RegistersConfig};
 use quorate::storage::{DiskSpace, Identity, LogStorage, Recovered, StorageError};
 use quorate::transport::SystemClock;
 use quorate::{FileLog, StartError};
+use tests::TcpNetwork;
+use tests::wait::eventually;
 use tests::{virtual_clock::VirtualClock, watched::Watched};
 
 async fn start(
@@ -29,7 +31,8 @@ async fn start(
 async fn stop(node: Registers, directory: &Path, id: u64) {
     drop(node);
     let log = directory.join(id.to_string());
-    tests::wait_while(|| matches!(FileLog::open(&log), Err(StorageError::Locked { .. }))).await;
+    let is_locked = || matches!(FileLog::open(&log), Err(StorageError::Locked { .. }));
+    eventually("the log is released", async || !is_locked()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -217,28 +220,18 @@ async fn full_disk_and_panic_are_reported() {
 }
 
 /// Nodes of 2 different clusters have each other's addresses. Neither finds a majority, and both report the reason.
-#[cfg(feature = "tcp")]
 #[tokio::test]
 async fn peer_of_other_cluster_is_refused_with_reason() {
-    use quorate::Tcp;
-    use quorate::transport::TcpListener;
-
-    let listeners = [Tcp::listen("127.0.0.1:0").await.unwrap(), Tcp::listen("127.0.0.1:0").await.unwrap()];
-    let peers: Vec<_> = (1_u64..).zip(listeners.iter().map(TcpListener::local_addr)).collect();
+    let network = TcpNetwork::new([1, 2]);
     let mut nodes = Vec::new();
-    for ((id, cluster), listener) in [(1_u64, "north"), (2, "south")].into_iter().zip(listeners) {
+    for (id, cluster) in [(1_u64, "north"), (2, "south")] {
         let settings = RegistersConfig::new(cluster, id, [1_u64, 2]);
-        let transport = listener.with_peers(id, peers.clone());
-        let node = Registers::start(settings, MemoryLog::new(), transport, SystemClock::new());
+        let node = Registers::start(settings, MemoryLog::new(), network.transport(id), SystemClock::new());
         nodes.push(node.await.unwrap());
     }
     for node in &nodes {
-        let refusal = loop {
-            if let Some(refusal) = node.connections().into_iter().find_map(|peer| peer.refusal) {
-                break refusal;
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        };
+        let find = async || node.connections().into_iter().find_map(|peer| peer.refusal);
+        let refusal = eventually("a refusal", find).await;
         assert!(refusal.reason.contains("belongs to the cluster"), "{}", refusal.reason);
     }
 }

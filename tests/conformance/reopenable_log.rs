@@ -258,5 +258,5 @@ fn log_without_flaw_conforms() {
     };
     assert_eq!(testkit::conformance::log_storage::all(fresh), Ok(()));
     assert_eq!(testkit::conformance::snapshot_storage::all(fresh), Ok(()));
-    assert_eq!(crate::broken::crashes_of(Flaw::None), Ok(()));
+    assert_eq!(super::broken::crashes_of(Flaw::None), Ok(()));
 }

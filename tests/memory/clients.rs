@@ -7,19 +7,20 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use quorate::client::Remote;
-use quorate::config::{ClientConfig, ClientListenerConfig, FileLogConfig};
+use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::engine::Engine;
-use quorate::local::LocalNetwork;
 use quorate::machine::Raw;
 use quorate::runtime::SessionAnswer;
 use quorate::storage::SessionOp;
 use quorate::{
     ApplyContext, Client, ClientListener, FileLog, Node, Queryable, StateMachine, snapshot_with_serde,
 };
-use tempfile::TempDir;
+use tests::ClusterSetup;
+use tests::selected::Selected;
+use tests::wait::eventually;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::{
     BUDGETS_BYTES, CONSTANT_BYTES, MIB, SERIAL, Weight, allocated_bytes, assert_within, config,
@@ -87,26 +88,21 @@ impl Queryable for Verbose {
 struct Member<S: Queryable = Weight> {
     node: Node<S>,
     port: ClientListener,
-    _dir: TempDir,
+    _setup: ClusterSetup<Selected, FileLog>,
 }
 
 impl<S: Queryable + Default> Member<S> {
     /// Starts the node. The listener disconnects an idle or stalled client after `client_timeout`.
     async fn start<E: Engine>(members: u64, client_timeout: Duration) -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        let log = FileLog::open_with_config(dir.path(), FileLogConfig::default().segment_bytes(MIB as u64));
-        let node = Node::builder("weights", 1, 1..=members, S::default())
-            .storage(log.unwrap())
-            .transport(LocalNetwork::new().transport(1))
-            .engine::<E>()
-            .config(config().request_deadline(NEVER));
-        let node = node.start().unwrap();
+        let setup =
+            ClusterSetup::new("weights", 1..=members).config(config().request_deadline(NEVER)).on_files();
+        let node = setup.builder(1, S::default()).engine::<E>().start().unwrap();
         let port = ClientListenerConfig::default()
             .bytes_max(LISTENER_BUDGET_BYTES)
             .answers_bytes_max(LISTENER_BUDGET_BYTES);
         let port = port.idle_max(client_timeout).frame_max(client_timeout).open("127.0.0.1:0", node.clone());
         ANSWERED.store(0, Relaxed);
-        Self { port: port.await.unwrap(), node, _dir: dir }
+        Self { port: port.await.unwrap(), node, _setup: setup }
     }
 }
 
@@ -167,17 +163,13 @@ async fn flood(address: SocketAddr, requests: &[u8], sent: &AtomicUsize, enough:
     peak.await.max(PEAK_ALLOCATED.load(Relaxed))
 }
 
-/// Waits up to 120 s for `is_true`. Returns false on timeout.
-async fn until(is_true: impl Fn() -> bool) -> bool {
-    timeout(Duration::from_secs(120), tests::wait_while(|| !is_true())).await.is_ok()
-}
-
 /// The allowance for queues and tables of the node and the runtime, which keep their grown capacity.
 const KEPT_BYTES: usize = 256 * KIB;
 
 async fn assert_memory_is_released(before: usize) {
     let allocated = || allocated_bytes().saturating_sub(before);
-    assert!(until(|| allocated() < KEPT_BYTES).await, "{} bytes are not given back", allocated());
+    let is_released = async || if allocated() < KEPT_BYTES { Ok(()) } else { Err(allocated()) };
+    eventually("the allocated bytes are given back", is_released).await;
     println!("afterwards: {} KiB", allocated() >> 10);
 }
 
@@ -208,7 +200,7 @@ async fn unread_responses_stay_within_budget<E: Engine>() {
     let before = allocated_bytes();
     for (what, requests) in [("large requests", &large), ("small requests", &small)] {
         ANSWERED.store(0, Relaxed);
-        let enough = async { assert!(until(|| ANSWERED.load(Relaxed) >= QUERIES).await, "{what} hang") };
+        let enough = eventually(what, async || ANSWERED.load(Relaxed) >= QUERIES);
         let peak = flood(member.port.local_addr(), requests, &AtomicUsize::new(0), enough).await;
         assert_within(&format!("{what}, and unread answers"), peak.saturating_sub(before), LIMIT_BYTES);
     }
@@ -222,7 +214,7 @@ async fn large_responses_of_one_entry_stay_within_budget<E: Engine>() {
     let member = Member::<Verbose>::start::<E>(1, NEVER).await;
     let commands = join_all((0..QUERIES).map(|_| command(&member.node, 1))).await.concat();
     let before = allocated_bytes();
-    let enough = async { assert!(until(|| ANSWERED.load(Relaxed) >= QUERIES).await, "the commands hang") };
+    let enough = eventually("the commands run", async || ANSWERED.load(Relaxed) >= QUERIES);
     let peak = flood(member.port.local_addr(), &commands, &AtomicUsize::new(0), enough).await;
     assert_within("large answers to commands", peak.saturating_sub(before), LIMIT_BYTES);
     member.node.shutdown().await;

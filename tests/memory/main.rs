@@ -8,7 +8,6 @@ mod peers;
 
 use std::alloc::System;
 use std::io::{self, Read, Write};
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -16,13 +15,11 @@ use bytes::Bytes;
 use futures::future::join_all;
 use quorate::admin::NewCluster;
 use quorate::backup::restore_backup;
-use quorate::config::FileLogConfig;
 use quorate::engine::Engine;
 use quorate::machine::{Failure, Raw, Snapshot};
-use quorate::{ApplyContext, FileLog, Node, NodeConfig, NodeId, StateMachine, Tcp, snapshot_with_serde};
+use quorate::{ApplyContext, FileLog, Node, NodeConfig, NodeId, StateMachine, snapshot_with_serde};
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
-use tests::nodes::lone_node;
-use tests::ports::free_ports;
+use tests::ClusterSetup;
 use tokio::fs::File;
 use tokio::io::{AsyncReadExt, DuplexStream};
 use tokio::sync::Mutex;
@@ -63,20 +60,6 @@ fn config() -> NodeConfig {
         .request_bytes_max(2 * MIB)
 }
 
-async fn cluster<E: Engine>(dir: &Path) -> Vec<Node<Weight>> {
-    let peers = [1, 2, 3].into_iter().zip(free_ports::<3>().map(|port| format!("127.0.0.1:{port}")));
-    let peers: Vec<(u64, String)> = peers.collect();
-    let mut nodes = Vec::new();
-    for (id, _) in &peers {
-        let segments = FileLogConfig::default().segment_bytes(MIB as u64);
-        let log = FileLog::open_with_config(dir.join(id.to_string()), segments).unwrap();
-        let node = Node::builder("weights", *id, [1, 2, 3], Weight::default()).storage(log);
-        let transport = Tcp::bind(*id, &peers).await.unwrap();
-        nodes.push(node.transport(transport).engine::<E>().config(config()).start().unwrap());
-    }
-    nodes
-}
-
 /// Returns the bytes that the process has currently allocated.
 fn allocated_bytes() -> usize {
     let stats = ALLOCATOR.stats();
@@ -114,8 +97,9 @@ static SERIAL: Mutex<()> = Mutex::const_new(());
 
 async fn cluster_under_load_stays_within_budgets<E: Engine>() {
     let _serial = SERIAL.lock().await;
-    let dir = tempfile::tempdir().unwrap();
-    let mut nodes = cluster::<E>(dir.path()).await;
+    let setup = ClusterSetup::<E>::new("weights", 1..=3).config(config()).on_files().on_tcp();
+    let mut cluster = setup.start(Weight::default);
+    let nodes = cluster.nodes();
     write(&nodes[0], 1).await;
     let before = allocated_bytes();
     let check = |what: &str, peak: usize| {
@@ -135,10 +119,10 @@ async fn cluster_under_load_stays_within_budgets<E: Engine>() {
             join_all((0..8).map(|at| write(&nodes[at % nodes.len()], MIB - 64))).await;
         }
     };
-    check("large values", peak_allocated(large(&nodes)).await);
-    nodes.pop().unwrap().shutdown().await;
-    check("large values, and a peer that is away", peak_allocated(large(&nodes)).await);
-    join_all(nodes.iter().map(Node::shutdown)).await;
+    check("large values", peak_allocated(large(cluster.nodes())).await);
+    cluster.stop(3).await;
+    check("large values, and a peer that is away", peak_allocated(large(cluster.nodes())).await);
+    cluster.stop_all().await;
 }
 
 /// A state machine that stores all commands. Its snapshots share the stored buffers.
@@ -194,14 +178,13 @@ async fn move_between_writes(node: &Node<BlobStore>, mut from: DuplexStream, to:
 
 async fn backup_streams_state_and_blocks_no_write<E: Engine>() {
     let _serial = SERIAL.lock().await;
-    let dir = tempfile::tempdir().unwrap();
-    let node =
-        lone_node("shelf", BlobStore::default()).storage(FileLog::open(dir.path().join("old")).unwrap());
-    let node = node.engine::<E>().config(config()).start().unwrap();
+    let setup = ClusterSetup::<E>::new("shelf", [1]).config(config());
+    let log = |name: &str| FileLog::open(setup.directory(name)).unwrap();
+    let node = setup.builder_on(1, BlobStore::default(), log("old")).start().unwrap();
     while allocated_bytes() < STATE_BYTES {
         node.propose(Raw(vec![7; MIB - 64].into())).await.unwrap();
     }
-    let (before, path) = (allocated_bytes(), dir.path().join("backup"));
+    let (before, path) = (allocated_bytes(), setup.directory("backup"));
     let peak = peak_allocated(async {
         let (mut backup, moved) = tokio::io::duplex(MIB);
         let mut file = File::create(&path).await.unwrap();
@@ -219,7 +202,7 @@ async fn backup_streams_state_and_blocks_no_write<E: Engine>() {
     node.shutdown().await;
     drop(node);
 
-    let (before, new) = (allocated_bytes(), FileLog::open(dir.path().join("new")).unwrap());
+    let (before, new) = (allocated_bytes(), log("new"));
     let peak = peak_allocated(async {
         let new_cluster = NewCluster { name: "shelf-2".to_owned(), members: vec![NodeId(1)] };
         let (file, to) = (File::open(&path).await.unwrap(), (NodeId(1), new));

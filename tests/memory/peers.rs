@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use futures::future::{join_all, try_join_all};
-use quorate::config::{FileLogConfig, TcpConfig};
+use futures::future::join_all;
+use quorate::config::TcpConfig;
 use quorate::engine::Engine;
-use quorate::{FileLog, Node, NodeId, Tcp};
+use quorate::{FileLog, Node, NodeId};
 use storage_file::disk::RealFolder;
 use storage_file::faulty::{FaultPlan, Operation};
-use tempfile::TempDir;
 use tests::proxy::{Fault, Wire};
-use tokio::time::timeout;
+use tests::wait::Wait;
+use tests::{ClusterSetup, TcpNetwork, TestCluster, short_segments};
 
 use crate::{
     BUDGETS_BYTES, CONSTANT_BYTES, MIB, SERIAL, Weight, allocated_bytes, assert_within, config,
@@ -25,48 +25,49 @@ const DISK_QUEUE_BYTES: usize = 64 * MIB;
 const NEVER: Duration = Duration::from_secs(3600);
 
 /// A 3-node cluster in which node 3 can be made slow.
-struct Cluster {
-    nodes: Vec<Node<Weight>>,
+struct SlowMember {
+    members: TestCluster<Weight>,
     /// The proxy for the connections to node 3.
     wire: Wire,
     disk_hangs: Arc<AtomicBool>,
-    _dir: TempDir,
 }
 
-impl Cluster {
+impl SlowMember {
     async fn start<E: Engine>() -> Self {
-        let listeners = try_join_all((0..3).map(|_| Tcp::listen("127.0.0.1:0"))).await.unwrap();
-        let mut peers: Vec<_> =
-            (1_u64..).zip(listeners.iter().map(quorate::transport::TcpListener::local_addr)).collect();
-        let (wire, dir) = (Wire::to(peers[2].1), tempfile::tempdir().unwrap());
-        peers[2].1 = wire.address();
+        let network = TcpNetwork::new(1..=3);
+        let wire = Wire::to(network.address(3));
+        let mut peers = network.peers();
+        peers.set(3, wire.address());
         // Disable the silence timeout, because closing a connection would free its queues.
         let tcp = TcpConfig::default().silence_max(NEVER).inbox_bytes_max(MIB);
         let tcp = tcp.control_queue_bytes_max(MIB).data_queue_bytes_max(MIB).bulk_queue_bytes_max(MIB);
-        let (disk_hangs, mut nodes) = (Arc::new(AtomicBool::new(false)), Vec::new());
-        for (id, listener) in (1_u64..).zip(listeners) {
-            let (disk, hangs) = (FaultPlan::default(), disk_hangs.clone());
-            disk.listen(move |operation, _| {
-                while id == 3 && operation == Operation::Sync && hangs.load(Relaxed) {
-                    std::thread::sleep(Duration::from_millis(10));
-                }
-            });
-            let directory = disk.over(Arc::new(RealFolder::open(&dir.path().join(id.to_string())).unwrap()));
-            let log =
-                FileLog::open_in_with_config(directory, FileLogConfig::default().segment_bytes(MIB as u64));
-            let node = Node::builder("weights", id, [1, 2, 3], Weight::default())
-                .storage(log.unwrap())
-                .transport(listener.with_peers(id, peers.clone()).with_config(tcp.clone()));
-            nodes.push(node.engine::<E>().config(config()).start().unwrap());
-        }
-        for node in &nodes {
+        let disk_hangs = Arc::new(AtomicBool::new(false));
+        let shared = disk_hangs.clone();
+        let setup = ClusterSetup::<E>::new("weights", 1..=3)
+            .config(config())
+            .transports(move |id| network.listen(id).with_peers(id, &peers).with_config(tcp.clone()));
+        let members = setup
+            .start_with(move |setup, id| {
+                let (disk, hangs) = (FaultPlan::default(), shared.clone());
+                disk.listen(move |operation, _| {
+                    while id == 3 && operation == Operation::Sync && hangs.load(Relaxed) {
+                        std::thread::sleep(Duration::from_millis(10));
+                    }
+                });
+                let directory = disk.over(Arc::new(RealFolder::open(&setup.directory(id)).unwrap()));
+                let log = FileLog::open_in_with_config(directory, short_segments()).unwrap();
+                setup.builder_on(id, Weight::default(), log)
+            })
+            .unwrap();
+        let nodes = members.nodes();
+        for node in nodes {
             write(node, 1).await;
         }
         // Node 3 must not lead, because a slow leader would just be replaced.
         while E::CAPABILITIES.leadership_transfer && nodes[0].status().leader == Some(NodeId(3)) {
             let _ = nodes[0].transfer_leadership(Some(NodeId(1))).await;
         }
-        Self { nodes, wire, disk_hangs, _dir: dir }
+        Self { members, wire, disk_hangs }
     }
 
     /// Writes large values on nodes 1 and 2, and asserts that the heap grows by less than `limit_bytes`.
@@ -76,18 +77,18 @@ impl Cluster {
         let before = allocated_bytes();
         let peak = peak_allocated(async {
             for _ in 0..written_bytes / MIB / 4 {
-                join_all((0..4).map(|at| write(&self.nodes[at % 2], MIB - 64))).await;
+                join_all((0..4).map(|at| write(&self.members.nodes()[at % 2], MIB - 64))).await;
             }
         });
         assert_within(what, peak.await.saturating_sub(before), limit_bytes);
     }
 
     async fn stop(&self) {
-        join_all(self.nodes.iter().map(Node::shutdown)).await;
+        join_all(self.members.nodes().iter().map(Node::shutdown)).await;
     }
 }
 
-impl Drop for Cluster {
+impl Drop for SlowMember {
     /// Unblocks the log's thread, so that it also exits after a failed test.
     fn drop(&mut self) {
         self.disk_hangs.store(false, Relaxed);
@@ -96,7 +97,7 @@ impl Drop for Cluster {
 
 async fn cluster_with_stalled_peer_stays_within_budgets<E: Engine>() {
     let _serial = SERIAL.lock().await;
-    let cluster = Cluster::start::<E>().await;
+    let cluster = SlowMember::start::<E>().await;
     cluster.wire.set(Fault::Delay(NEVER));
     cluster.write_within("a peer that reads nothing", LIMIT_BYTES).await;
     cluster.stop().await;
@@ -104,18 +105,16 @@ async fn cluster_with_stalled_peer_stays_within_budgets<E: Engine>() {
 
 async fn cluster_with_hung_peer_disk_stays_within_budgets<E: Engine>() {
     let _serial = SERIAL.lock().await;
-    let cluster = Cluster::start::<E>().await;
+    let cluster = SlowMember::start::<E>().await;
     cluster.disk_hangs.store(true, Relaxed);
     cluster.write_within("a peer whose disk hangs", LIMIT_BYTES + DISK_QUEUE_BYTES).await;
     cluster.disk_hangs.store(false, Relaxed);
-    let weight = async |node: &Node<Weight>| loop {
-        if let Ok(weight) = node.read(|weight| weight.0).await {
-            break weight;
-        }
+    let weight = async |id| {
+        let read = async || cluster.members.node(id).read(|weight| weight.0).await;
+        Wait { timeout: Duration::from_secs(240), ..Wait::DEFAULT }.until("the node catches up", read).await
     };
-    let written = weight(&cluster.nodes[0]).await;
-    let caught_up = timeout(Duration::from_secs(240), weight(&cluster.nodes[2])).await;
-    assert!(caught_up.expect("node 3 catches up") >= written);
+    let written = weight(1).await;
+    assert!(weight(3).await >= written);
     cluster.stop().await;
 }
 

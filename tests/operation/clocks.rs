@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use quorate::engine::Time;
-use quorate::local::LocalNetwork;
 use quorate::machine::LogTime;
 use quorate::transport::{Clock, SystemClock, Timer};
 use quorate::{ApplyContext, Node, NodeConfig, StateMachine};
+use tests::ClusterSetup;
 use tests::engines::Needs;
-use tests::nodes::local_node;
-use tests::selected;
+use tests::selected::{self, Selected};
+use tests::wait::Wait;
 
 /// A state machine that responds with the log time of each command.
 #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
@@ -50,15 +50,17 @@ impl Clock for SkewedClock {
     }
 }
 
-struct Cluster {
-    nodes: Vec<Node<Times>>,
-    clocks: Vec<SkewedClock>,
+/// The nodes of a cluster, each with its own clock.
+struct Skewed {
+    nodes: [Node<Times>; 3],
+    clocks: [SkewedClock; 3],
 }
 
+const SOON: Wait = Wait { timeout: Duration::from_secs(30), interval: Duration::from_millis(100) };
 const HOUR: i64 = 3_600_000;
 const TEN_YEARS: i64 = 87_660 * HOUR;
 
-impl Cluster {
+impl Skewed {
     fn start() -> Self {
         let [heartbeat, election_timeout_min, election_timeout_max] =
             [20, 300, 600].map(Duration::from_millis);
@@ -66,15 +68,10 @@ impl Cluster {
             .heartbeat(heartbeat)
             .election_timeout_min(election_timeout_min)
             .election_timeout_max(election_timeout_max);
-        let (network, clocks) = (
-            LocalNetwork::new(),
-            vec![SkewedClock::default(), SkewedClock::default(), SkewedClock::default()],
-        );
-        let nodes = (1..=3).zip(&clocks).map(|(id, clock)| {
-            let node = local_node(&network, "clocks", id, &[1, 2, 3], Times::default());
-            node.clock(clock.clone()).config(config.clone()).start().unwrap()
-        });
-        Self { nodes: nodes.collect(), clocks }
+        let setup = ClusterSetup::<Selected>::new("clocks", 1..=3).config(config);
+        let clocks: [SkewedClock; 3] = Default::default();
+        let start = |id| setup.builder(id, Times::default()).clock(clocks[id as usize - 1].clone()).start();
+        Self { nodes: [1, 2, 3].map(|id| start(id).unwrap()), clocks }
     }
 
     async fn leader(&self) -> usize {
@@ -100,7 +97,7 @@ async fn leader_with_wrong_clock_keeps_log_time_correct() {
     if !selected::can_take("leader_with_wrong_clock_keeps_log_time_correct", Needs::Leader) {
         return;
     }
-    let cluster = Cluster::start();
+    let cluster = Skewed::start();
     cluster.write().await;
     for ahead_ms in [-20_000, HOUR, -HOUR, TEN_YEARS, -TEN_YEARS] {
         cluster.set_skew(cluster.leader().await, ahead_ms);
@@ -113,7 +110,7 @@ async fn leader_with_wrong_clock_keeps_log_time_correct() {
 #[tokio::test]
 async fn wrong_clock_is_outvoted_from_first_entry() {
     for ahead_ms in [HOUR, -TEN_YEARS] {
-        let cluster = Cluster::start();
+        let cluster = Skewed::start();
         cluster.set_skew(0, ahead_ms);
         cluster.write().await;
     }
@@ -128,7 +125,7 @@ async fn leader_with_wrong_clock_warns_and_transfers_leadership() {
         return;
     }
     for one_is_gone in [false, true] {
-        let cluster = Cluster::start();
+        let cluster = Skewed::start();
         let wrong = cluster.leader().await;
         if one_is_gone {
             // Stop the member that the others know to have the median clock.
@@ -141,15 +138,9 @@ async fn leader_with_wrong_clock_warns_and_transfers_leadership() {
         let warns = |node: &Node<Times>| {
             node.status().notes.iter().any(|note| note.contains("wall clock is 3600 s ahead of"))
         };
-        let waited = async {
-            let node = &cluster.nodes[wrong];
-            while !warns(node) || node.wait_for_leader().await.unwrap().0 as usize - 1 == wrong {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(30), waited)
-            .await
-            .expect("the leader warns and transfers leadership");
+        let node = &cluster.nodes[wrong];
+        let has_transferred = async || warns(node) && node.wait_for_leader().await.unwrap() != node.id();
+        SOON.until("the leader warns and transfers leadership", has_transferred).await;
         assert_eq!(cluster.nodes.iter().filter(|node| warns(node)).count(), 1);
     }
 }
@@ -158,12 +149,10 @@ async fn leader_with_wrong_clock_warns_and_transfers_leadership() {
 #[cfg(feature = "file")]
 #[tokio::test]
 async fn log_time_advances_after_a_snapshot_that_is_ahead_of_it() {
-    let (dir, clock) = (tempfile::tempdir().unwrap(), SkewedClock::default());
+    let setup = ClusterSetup::<Selected>::new("clocks", [1]).on_files();
+    let clock = SkewedClock::default();
     clock.ahead_ms.store(HOUR, Ordering::Relaxed);
-    let start = || {
-        let log = quorate::FileLog::open(dir.path()).unwrap();
-        tests::nodes::lone_node("clocks", Times::default()).storage(log).clock(clock.clone()).start().unwrap()
-    };
+    let start = || setup.builder(1, Times::default()).clock(clock.clone()).start().unwrap();
     let node = start();
     let before = node.propose(()).await.unwrap();
     node.take_snapshot().await.unwrap();
@@ -172,11 +161,6 @@ async fn log_time_advances_after_a_snapshot_that_is_ahead_of_it() {
     let node = start();
     let began = node.propose(()).await.unwrap();
     assert!(began >= before);
-    let advances = async {
-        while node.propose(()).await.unwrap() < began + 1_000 {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(30), advances).await.expect("log time advances");
+    SOON.until("log time advances", async || node.propose(()).await.unwrap() >= began + 1_000).await;
     node.shutdown().await;
 }

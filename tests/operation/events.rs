@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use quorate::config::ApplyOn;
 use quorate::engine::AutoEngine;
-use quorate::local::LocalNetwork;
 use quorate::runtime::Role;
 use quorate::{ApplyContext, Node, NodeConfig, StateMachine};
 use tests::engines::Needs;
-use tests::nodes::{local_node, lone_node, three_nodes};
-use tests::selected;
+use tests::selected::{self, Selected};
 use tests::sum::Sum;
+use tests::wait::eventually;
+use tests::{ClusterSetup, lone_node};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id};
 use tracing::subscriber::DefaultGuard;
@@ -88,9 +88,8 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Capture {
     }
 }
 
-async fn leader_of(nodes: &[Node<Sum>]) -> usize {
-    let leader = nodes[0].wait_for_leader().await.unwrap();
-    nodes.iter().position(|node| node.status().node == leader).unwrap()
+fn sums(members: u64) -> ClusterSetup<Selected> {
+    ClusterSetup::new("sums", 1..=members)
 }
 
 /// Needs a current-thread runtime, because the capture is thread-local.
@@ -99,8 +98,8 @@ async fn one_line_per_event_and_none_per_entry() {
     let test = "one_line_per_event_and_none_per_entry, those of leaders";
     let has_leaders = selected::can_take(test, Needs::Leader);
     let (capture, _guard) = Capture::of_this_thread();
-    let nodes: [Node<Sum>; 3] = three_nodes(Sum::default);
-    assert_eq!(nodes[0].status().engine, selected::name());
+    let cluster = sums(3).start(Sum::default);
+    let nodes = cluster.nodes();
     nodes[0].propose(1).await.unwrap();
     let leaders =
         |lines: &[Line]| lines.iter().filter(|line| line.text.contains("message=became leader ")).count();
@@ -123,9 +122,8 @@ async fn one_line_per_event_and_none_per_entry() {
 
     if has_leaders {
         let led = leaders(&capture.info_lines());
-        let leader = leader_of(&nodes).await;
-        nodes[leader].shutdown().await;
-        let follower = nodes[(leader + 1) % 3].clone();
+        let [leader, follower] = cluster.roles().await.map(|id| cluster.node(id));
+        leader.shutdown().await;
         tokio::time::timeout(Duration::from_secs(60), follower.propose(1)).await.unwrap().unwrap();
         assert!(leaders(&capture.info_lines()) > led, "the new leader is logged: {:?}", capture.info_lines());
     }
@@ -148,10 +146,9 @@ async fn leadership_loss_is_logged_with_cause() {
         return;
     }
     let (capture, _guard) = Capture::of_this_thread();
-    let network = LocalNetwork::new();
-    let nodes = [1, 2, 3].map(|id| local_node(&network, "sums", id, &[1, 2, 3], Sum(0)).start().unwrap());
-    nodes[0].propose(1).await.unwrap();
-    let first = &nodes[leader_of(&nodes).await];
+    let cluster = sums(3).start(Sum::default);
+    cluster.node(1).propose(1).await.unwrap();
+    let [first] = cluster.roles().await.map(|id| cluster.node(id));
     first.transfer_leadership(None).await.unwrap();
     assert_eq!(
         count_lines(&capture, first, "lost leadership: it transferred leadership"),
@@ -160,14 +157,9 @@ async fn leadership_loss_is_logged_with_cause() {
         capture.info_lines()
     );
 
-    let leads = || nodes.iter().find(|node| node.status().role == Role::Leader);
-    let second = loop {
-        if let Some(leader) = leads() {
-            break leader;
-        }
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    };
-    network.isolate(second.id());
+    let leads = async || cluster.nodes().iter().find(|node| node.status().role == Role::Leader);
+    let second = eventually("the next leader", leads).await;
+    cluster.network.isolate(second.id());
     second.watch().wait_for(|status| status.role != Role::Leader).await.unwrap();
     assert_eq!(
         count_lines(&capture, second, "lost leadership: it lost contact with a quorum"),
@@ -258,13 +250,11 @@ async fn lines_from_other_threads_name_their_node() {
     let capture = global_capture();
     let places = [("north", ApplyOn::Thread), ("south", ApplyOn::Inline)];
     for (cluster, apply_on) in places {
-        let network = LocalNetwork::new();
-        let node = |id: u64, applied| {
-            let config = NodeConfig::default().apply_on(Some(apply_on));
-            local_node(&network, cluster, id, &[1], Talkative { applied }).config(config)
-        };
+        let setup = ClusterSetup::<Selected>::new(cluster, [1])
+            .config(NodeConfig::default().apply_on(Some(apply_on)));
         // No entry contains its initial state, so a node that joins gets a snapshot.
-        let (initial_member, joined) = (node(1, 1).start().unwrap(), node(2, 0).start().unwrap());
+        let initial_member = setup.start_node(1, Talkative { applied: 1 });
+        let joined = setup.start_node(2, Talkative { applied: 0 });
         initial_member.add_learner(2, "").await.unwrap();
         initial_member.propose(()).await.unwrap();
         // The snapshot may cover the first command, so propose another after the snapshot is installed.
@@ -331,22 +321,11 @@ async fn storage_warnings_name_their_node() {
 #[cfg(feature = "tcp")]
 #[tokio::test]
 async fn transport_names_its_node_and_logs_refusal_once() {
-    use futures::future::try_join_all;
-    use quorate::Tcp;
-    use quorate::local::MemoryLog;
-    use quorate::transport::Peers;
-
     let (capture, _guard) = Capture::of_this_thread();
-    let listeners = try_join_all((1..=3).map(|_| Tcp::listen("127.0.0.1:0"))).await.unwrap();
-    let peers: Peers = (1_u64..).zip(&listeners).map(|(id, at)| (id, at.local_addr().to_string())).collect();
-    let nodes: Vec<Node<Sum>> = (1_u64..)
-        .zip(listeners)
-        .map(|(id, listener)| {
-            let cluster = if id == 3 { "strangers" } else { "sums" };
-            let builder = Node::builder(cluster, id, [1, 2, 3], Sum::default()).storage(MemoryLog::new());
-            builder.transport(listener.with_peers(id, &peers)).engine::<selected::Selected>().start().unwrap()
-        })
-        .collect();
+    let members = sums(3).on_tcp();
+    let strangers = members.other_cluster("strangers", 1..=3);
+    let nodes =
+        [(&members, 1), (&members, 2), (&strangers, 3)].map(|(setup, id)| setup.start_node(id, Sum(0)));
     let is_from_node =
         |line: &Line, id: u64| line.spans.iter().any(|span| span.starts_with(&format!("node id={id} ")));
     // Returns the refused peer of each refusal that node `id` has logged.
@@ -360,7 +339,8 @@ async fn transport_names_its_node_and_logs_refusal_once() {
         let calls = capture.lines().into_iter().filter(|line| line.text.contains("still refused"));
         calls.filter(|line| is_from_node(line, id)).count()
     };
-    tests::wait_while(|| [1, 2].iter().any(|id| refusals(*id).is_empty() || retries(*id) < 3)).await;
+    let has_retried = |id| !refusals(id).is_empty() && retries(id) >= 3;
+    eventually("both members retry", async || has_retried(1) && has_retried(2)).await;
     for id in [1, 2] {
         let (mut distinct, all) = (refusals(id), refusals(id).len());
         distinct.sort();
@@ -391,7 +371,7 @@ async fn client_without_leader_logs_reason() {
         .election_timeout_min(election_timeout_min)
         .election_timeout_max(election_timeout_max)
         .request_deadline(request_deadline);
-    let node = local_node(&LocalNetwork::new(), "sums", 1, &[1, 2], Sum(0)).config(config).start().unwrap();
+    let node = sums(2).config(config).start_node(1, Sum(0));
     let port = ClientListenerConfig::default().open("127.0.0.1:0", node).await.unwrap();
     let client_config = ClientConfig::default().deadline(Duration::from_secs(1));
     let client: Client<Sum> =

@@ -14,8 +14,7 @@ use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
 use quorate::config::ApplyOn;
 use quorate::local::{LocalNetwork, SharedMemoryLog};
 use quorate::{Host, NodeConfig};
-use tests::nodes::{lone_node, three_nodes};
-use tests::selected;
+use tests::{ClusterSetup, lone_node, selected};
 use tests::{stop, sum::Sum, virtual_clock::VirtualClock};
 use tokio::time::sleep;
 
@@ -44,8 +43,7 @@ async fn reported_metrics_match_documentation() {
     let _recorder = set_default_local_recorder(&recorder);
     println!("engine {}", selected::name());
 
-    let [a, b, c] = three_nodes(Sum::default);
-    assert_eq!(a.status().engine, selected::name());
+    let [a, b, c] = ClusterSetup::<selected::Selected>::new("sums", 1..=3).start(Sum::default).into_nodes();
     for add in 1..=10 {
         a.propose(add).await.unwrap();
         b.read(|sum| sum.0).await.unwrap();

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use quorate::config::ApplyOn;
 use quorate::health::{Health, ProblemKind};
-use quorate::local::MemoryLog;
 use quorate::{Node, NodeConfig};
+use tests::ClusterSetup;
 use tests::links::Links;
 use tests::selected::{self, Selected};
 use tests::sum::Sum;
@@ -16,19 +16,20 @@ use tokio::time::sleep;
 const SETTLING_TIME: Duration = Duration::from_secs(30);
 
 /// A cluster in virtual time. Its members are numbered from 0, and member 0 is the first leader.
-struct Cluster {
+struct Topology {
     nodes: Vec<Node<Sum>>,
     links: Links,
 }
 
-impl Cluster {
+impl Topology {
     async fn start(size: u64) -> Self {
-        let (links, clock) = (Links::new(size), VirtualClock::begin());
+        let links = Links::new(size);
+        let clock = VirtualClock::begin();
+        let setup = ClusterSetup::<Selected>::new("links", 1..=size);
         let start = |id| {
             let config = NodeConfig::default().apply_on(Some(ApplyOn::Inline)).seed(Some(id));
-            let node = Node::builder("links", id, (1..=size).collect::<Vec<_>>(), Sum::default())
-                .engine::<Selected>();
-            node.storage(MemoryLog::new())
+            setup
+                .builder(id, Sum(0))
                 .transport(links.transport(id))
                 .clock(clock.clone())
                 .config(config)
@@ -90,7 +91,7 @@ fn has_leader() -> bool {
 
 #[tokio::test(start_paused = true)]
 async fn link_between_followers_down_keeps_all_members_serving() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Topology::start(3).await;
     cluster.cut(|low, high| (low, high) == (1, 2));
     assert_eq!(cluster.writable().await, [0, 1, 2]);
     for node in &cluster.nodes {
@@ -106,7 +107,7 @@ async fn link_between_followers_down_keeps_all_members_serving() {
 
 #[tokio::test(start_paused = true)]
 async fn link_from_leader_to_follower_down_causes_no_election() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Topology::start(3).await;
     let generation = cluster.nodes[0].status().generation;
     cluster.cut(|low, high| (low, high) == (0, 2));
     assert_eq!(cluster.writable().await, if has_leader() { vec![0, 1] } else { vec![0, 1, 2] });
@@ -121,7 +122,7 @@ async fn link_from_leader_to_follower_down_causes_no_election() {
 
 #[tokio::test(start_paused = true)]
 async fn star_around_current_follower_elects_that_follower() {
-    let cluster = Cluster::start(5).await;
+    let cluster = Topology::start(5).await;
     sleep(SETTLING_TIME).await;
     cluster.cut(|low, high| low != 1 && high != 1);
     assert_eq!(cluster.writable().await, if has_leader() { vec![0, 1, 2, 3, 4] } else { vec![1] });
@@ -131,7 +132,7 @@ async fn star_around_current_follower_elects_that_follower() {
 
 #[tokio::test(start_paused = true)]
 async fn star_around_stale_follower_serves_or_says_why_not() {
-    let cluster = Cluster::start(5).await;
+    let cluster = Topology::start(5).await;
     cluster.cut(|low, high| low == 1 || high == 1);
     for _ in 0..3 {
         cluster.nodes[0].propose(1).await.unwrap();
@@ -154,7 +155,7 @@ async fn star_around_stale_follower_serves_or_says_why_not() {
 
 #[tokio::test(start_paused = true)]
 async fn leader_that_receives_nothing_is_replaced() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Topology::start(3).await;
     (1..3).for_each(|member| cluster.links.cut_one_way(cluster.id(member), cluster.id(0)));
     assert_eq!(cluster.writable().await, [1, 2]);
     for node in &cluster.nodes {
@@ -172,7 +173,7 @@ async fn leader_that_receives_nothing_is_replaced() {
 
 #[tokio::test(start_paused = true)]
 async fn leader_that_sends_nothing_is_replaced() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Topology::start(3).await;
     (1..3).for_each(|member| cluster.links.cut_one_way(cluster.id(0), cluster.id(member)));
     assert_eq!(cluster.writable().await, [1, 2]);
     assert!(kinds(&cluster.nodes[1].health().await).contains(&ProblemKind::BrokenLink));
@@ -181,7 +182,7 @@ async fn leader_that_sends_nothing_is_replaced() {
 
 #[tokio::test(start_paused = true)]
 async fn split_into_minorities_reports_no_voter_reaches_majority() {
-    let cluster = Cluster::start(5).await;
+    let cluster = Topology::start(5).await;
     cluster.cut(|low, high| ![(0, 1), (2, 3)].contains(&(low, high)));
     assert_eq!(cluster.writable().await, [0; 0]);
     let mut checks = Vec::new();
@@ -200,13 +201,11 @@ async fn flexible_quorums_tolerate_failures_beyond_larger_quorum_only() {
     let (links, clock) = (Links::new(5), VirtualClock::begin());
     let quorums =
         quorate::config::MultiPaxosConfig::default().phase_1_quorum(Some(4)).phase_2_quorum(Some(2));
+    let setup = ClusterSetup::<quorate::MultiPaxos>::new("links", 1..=5)
+        .config(NodeConfig::default().apply_on(Some(ApplyOn::Inline)))
+        .transports(move |id| links.transport(id));
     let nodes = [1, 2, 3, 4, 5].map(|id| {
-        let node =
-            Node::builder("links", id, [1, 2, 3, 4, 5], Sum::default()).engine::<quorate::MultiPaxos>();
-        let node = node
-            .engine_options(quorums.clone())
-            .config(NodeConfig::default().apply_on(Some(ApplyOn::Inline)));
-        node.storage(MemoryLog::new()).transport(links.transport(id)).clock(clock.clone()).start().unwrap()
+        setup.builder(id, Sum(0)).engine_options(quorums.clone()).clock(clock.clone()).start().unwrap()
     });
     sleep(SETTLING_TIME).await;
     assert_eq!(nodes[0].health().await.failures_tolerated(), Some(1));

@@ -3,12 +3,13 @@
 
 pub mod authority;
 pub mod browser;
+#[cfg(feature = "__engine")]
+mod cluster_setup;
 pub mod duplex_network;
 pub mod engines;
 #[cfg(target_os = "linux")]
 pub mod keepalive;
 pub mod links;
-#[cfg(feature = "__engine")]
 pub mod nodes;
 pub mod ports;
 pub mod process;
@@ -17,14 +18,28 @@ pub mod proxy;
 #[cfg(feature = "__engine")]
 pub mod selected;
 pub mod sum;
+#[cfg(feature = "tcp")]
+mod tcp_network;
+#[cfg(feature = "__engine")]
+mod test_cluster;
 pub mod virtual_clock;
 pub mod wait;
 pub mod watched;
 
+use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
 use quorate::{Node, StateMachine};
+
+#[cfg(all(feature = "__engine", feature = "file"))]
+pub use crate::cluster_setup::short_segments;
+#[cfg(feature = "__engine")]
+pub use crate::cluster_setup::{ClusterSetup, NodeBuilder, lone_node};
+#[cfg(feature = "tcp")]
+pub use crate::tcp_network::TcpNetwork;
+#[cfg(feature = "__engine")]
+pub use crate::test_cluster::TestCluster;
 
 /// Returns the root directory of the workspace.
 pub fn root() -> &'static Path {
@@ -45,9 +60,15 @@ pub async fn stop<S: StateMachine>(nodes: impl IntoIterator<Item = Node<S>>) {
     }
 }
 
-/// Polls `holds` every 5 ms until it returns false.
-pub async fn wait_while(holds: impl Fn() -> bool) {
-    while holds() {
-        tokio::time::sleep(Duration::from_millis(5)).await;
+/// Copies the directory `from` with all its content to `to`.
+pub fn copy_directory(from: &Path, to: &Path) {
+    fs::create_dir_all(to).expect("the directory can be created");
+    for entry in fs::read_dir(from).expect("the directory exists") {
+        let entry = entry.expect("a directory entry");
+        if entry.path().is_dir() {
+            copy_directory(&entry.path(), &to.join(entry.file_name()));
+        } else {
+            fs::copy(entry.path(), to.join(entry.file_name())).expect("the file can be copied");
+        }
     }
 }

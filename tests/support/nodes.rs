@@ -1,34 +1,17 @@
-//! Builders of nodes on a [`LocalNetwork`]. By default a node runs the selected engine and keeps its log in memory.
+//! Waiting for what a node shows in its status.
 
-use quorate::engine::AutoEngine;
-use quorate::local::{LocalNetwork, LocalTransport, MemoryLog};
-use quorate::{Builder, Node, StateMachine};
+use quorate::{Node, StateMachine, Status};
 
-use crate::selected::Selected;
+use crate::wait::eventually;
 
-/// A node builder whose engine, log, clock and configuration a test can still change.
-pub type LocalNode<S> = Builder<S, AutoEngine, Selected, MemoryLog, LocalTransport>;
-
-/// Returns a builder for node `id` of a cluster with the initial `members`. A node outside `members` waits to be added.
-pub fn local_node<S: StateMachine>(
-    network: &LocalNetwork,
-    cluster: &str,
-    id: u64,
-    members: &[u64],
-    machine: S,
-) -> LocalNode<S> {
-    let node = Node::builder(cluster, id, members.to_vec(), machine).engine().storage(MemoryLog::new());
-    if members.contains(&id) { node } else { node.join() }.transport(network.transport(id))
+/// Waits for a warning of `node` that contains `fragment`, and returns the warning.
+pub async fn wait_for_warning<S: StateMachine>(node: &Node<S>, fragment: &str) -> String {
+    let find = async || node.status().notes.into_iter().find(|note| note.contains(fragment));
+    eventually(fragment, find).await
 }
 
-/// Returns a builder for the node of a single-node cluster.
-pub fn lone_node<S: StateMachine>(cluster: &str, machine: S) -> LocalNode<S> {
-    local_node(&LocalNetwork::new(), cluster, 1, &[1], machine)
-}
-
-/// Starts a cluster of 3 nodes on the selected engine.
-pub fn three_nodes<S: StateMachine>(machine: impl Fn() -> S) -> [Node<S>; 3] {
-    let network = LocalNetwork::new();
-    [1, 2, 3]
-        .map(|id| local_node(&network, "local", id, &[1, 2, 3], machine()).start().expect("the node starts"))
+/// Waits until `node` has stopped, and returns its status.
+pub async fn wait_until_stopped<S: StateMachine>(node: &Node<S>) -> Status {
+    let stopped = async || Some(node.status()).filter(|status| status.stopped.is_some());
+    eventually("the node stops", stopped).await
 }

@@ -1,7 +1,9 @@
 //! [`Sum`]: the state machine for tests in which the commands do not matter.
 
-use quorate::{ApplyContext, Queryable, StateMachine, snapshot_with_serde};
+use quorate::{ApplyContext, Node, Queryable, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
+
+use crate::wait::eventually;
 
 /// A state machine that adds numbers. The sum is also the query result and the digest.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -29,5 +31,17 @@ impl Queryable for Sum {
 
     fn query(&self, (): ()) -> u64 {
         self.0
+    }
+}
+
+/// Reads the sum. Retries, because an election or a repair can be slow on a loaded machine.
+pub async fn read_sum(node: &Node<Sum>) -> u64 {
+    eventually("a read of the sum", async || node.read(|sum| sum.0).await).await
+}
+
+/// Increments until the sum is at least `sum`. On a loaded machine, the outcome of a write may be unknown.
+pub async fn count_to(node: &Node<Sum>, sum: u64) {
+    while read_sum(node).await < sum {
+        let _ = node.propose(1).await;
     }
 }

@@ -3,7 +3,6 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 use std::fs;
-use std::path::Path;
 use std::time::Duration;
 
 use quorate::admin::Membership;
@@ -12,8 +11,11 @@ use quorate::transport::Secret;
 use quorate::{FileLog, Node, NodeConfig, NodeId, Raft, Tcp};
 use quorate_discovery::{Discovery, DiscoveryConfig, Machine};
 use tempfile::TempDir;
+use tests::copy_directory;
+use tests::nodes::wait_for_warning;
 use tests::ports::free_ports;
-use tests::sum::Sum;
+use tests::sum::{Sum, count_to, read_sum};
+use tests::wait::eventually;
 use tokio::time::{sleep, timeout};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -72,7 +74,7 @@ impl Fixture {
 
     /// Copies the directory of a machine to `image`.
     fn take_image(&self, directory: &str) {
-        copy(&self.directory.path().join(directory), &self.directory.path().join("image"));
+        copy_directory(&self.directory.path().join(directory), &self.directory.path().join("image"));
     }
 
     /// Starts a cluster of 3 machines, and increments its sum to 1.
@@ -84,7 +86,7 @@ impl Fixture {
                 .until("the cluster", |members| members.members().all(|it| members.address(it).is_some()))
                 .await;
         }
-        three_machines[0].count_to(1).await;
+        count_to(&three_machines[0].node, 1).await;
         three_machines
     }
 }
@@ -101,47 +103,9 @@ impl Running {
         .await;
     }
 
-    /// Increments until the sum is at least `sum`. On an overloaded machine, the outcome of a write may be unknown.
-    async fn count_to(&self, sum: u64) {
-        while self.sum().await < sum {
-            let _ = self.node.propose(1).await;
-        }
-    }
-
-    async fn sum(&self) -> u64 {
-        eventually("a read", async || self.node.read(|sum| sum.0).await.ok()).await
-    }
-
-    async fn wait_for_warning(&self, words: &str) -> String {
-        eventually(words, async || {
-            self.node.status().notes.into_iter().find(|warning| warning.contains(words))
-        })
-        .await
-    }
-
     async fn stop(self) {
         self.node.shutdown().await;
     }
-}
-
-fn copy(from: &Path, to: &Path) {
-    fs::create_dir(to).unwrap();
-    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
-        let to = to.join(entry.file_name());
-        if entry.path().is_dir() { copy(&entry.path(), &to) } else { _ = fs::copy(entry.path(), to).unwrap() }
-    }
-}
-
-async fn eventually<A>(what: &str, attempt: impl AsyncFn() -> Option<A>) -> A {
-    let attempts = async {
-        loop {
-            if let Some(found) = attempt().await {
-                return found;
-            }
-            sleep(Duration::from_millis(50)).await;
-        }
-    };
-    timeout(TIMEOUT, attempts).await.unwrap_or_else(|_| panic!("timed out waiting for {what}"))
 }
 
 #[tokio::test]
@@ -151,7 +115,7 @@ async fn machines_joining_concurrently_get_distinct_node_ids() {
     let more: [Running; 3] =
         tokio::join!(fixture.start("d", 3), fixture.start("e", 4), fixture.start("f", 5)).into();
     for (running, port) in more.iter().zip(3..) {
-        assert!(running.sum().await >= 1);
+        assert!(read_sum(&running.node).await >= 1);
         let members = eventually("the members", async || three_machines[0].node.members().await.ok()).await;
         assert_eq!(members.address(running.id()), Some(&*fixture.address(port)));
         assert_eq!((members.voters().len(), members.learners().len()), (3, 3));
@@ -173,7 +137,7 @@ async fn cluster_restarted_at_new_addresses_recovers() {
                 members.address(running.id()) == Some(&fixture.address(port))
             })
             .await;
-        assert!(running.sum().await >= 1);
+        assert!(read_sum(&running.node).await >= 1);
     }
 }
 
@@ -182,7 +146,7 @@ async fn machine_leaving_is_replaced_and_never_suspected() {
     let fixture = Fixture::new(None);
     let mut three_machines = fixture.start_three().await;
     let standby = fixture.start("d", 3).await;
-    assert!(standby.sum().await >= 1);
+    assert!(read_sum(&standby.node).await >= 1);
     let leader = three_machines[0].node.wait_for_leader().await.unwrap();
     three_machines.sort_by_key(|running| running.id() != leader);
     let [leaver, survivor, killed] = three_machines;
@@ -235,8 +199,8 @@ async fn replaced_machine_returns_as_standby() {
     first.until("the replacement", |members| members.is_voter(standby.id()) && !members.contains(dead)).await;
     let third = fixture.start("c", 2).await;
     first.until("the replaced machine's return", |members| members.learners() == [dead]).await;
-    first.count_to(3).await;
-    assert!(third.sum().await >= 3);
+    count_to(&first.node, 3).await;
+    assert!(read_sum(&third.node).await >= 3);
 }
 
 #[tokio::test]
@@ -245,7 +209,7 @@ async fn wiped_machine_becomes_new_voter() {
     let [first, _second, third] = fixture.start_three().await;
     third.stop().await;
     let wiped = fixture.start("empty", 2).await;
-    assert!(wiped.sum().await >= 1);
+    assert!(read_sum(&wiped.node).await >= 1);
     first
         .until("the wiped machine's promotion", |members| {
             members.is_voter(wiped.id()) && members.members().count() == 3
@@ -290,18 +254,18 @@ async fn clone_of_running_machine_is_rejected_and_original_keeps_address() {
     third.stop().await;
     fixture.take_image("c");
     let original = fixture.start("c", 2).await;
-    original.count_to(2).await;
+    count_to(&original.node, 2).await;
     // A higher start counter makes gossip prefer the clone.
     fixture.start("image", 3).await.stop().await;
     let clone = fixture.start("image", 3).await;
     for running in [&first, &clone] {
-        let warning = running.wait_for_warning("which runs on a copy of its disk").await;
+        let warning = wait_for_warning(&running.node, "which runs on a copy of its disk").await;
         assert!(warning.contains(&format!("the member runs at {}", fixture.address(2))), "{warning}");
         assert!(warning.contains(&format!("stop the process at {}", fixture.address(3))), "{warning}");
     }
     let why = clone.node.status().why_no_leader().unwrap();
     assert!(why.starts_with("two processes call themselves"), "{why}");
-    original.count_to(5).await;
+    count_to(&original.node, 5).await;
 
     clone.stop().await;
     let is_original =
@@ -321,7 +285,7 @@ async fn old_image_at_new_address_without_follow_moves_waits_for_operator() {
     fixture.take_image("c");
     let third = fixture.start("c", 2).await;
     second.stop().await;
-    first.count_to(22).await;
+    count_to(&first.node, 22).await;
     tokio::join!(first.stop(), third.stop());
 
     let image = fixture.start("image", 3).await;
@@ -341,11 +305,11 @@ async fn old_image_at_new_address_without_follow_moves_waits_for_operator() {
     // The operator has found the most recent disk, and confirms its new address.
     image.stop().await;
     let first = fixture.start("a", 0).await;
-    assert!(second.sum().await >= 22);
+    assert!(read_sum(&second.node).await >= 22);
     let moved = fixture.start("c", 4).await;
     eventually("the new address", async || {
         first.node.set_address(moved.id(), &fixture.address(4)).await.ok()
     })
     .await;
-    assert!(moved.sum().await >= 22);
+    assert!(read_sum(&moved.node).await >= 22);
 }

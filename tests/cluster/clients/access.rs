@@ -9,14 +9,14 @@ use quorate::engine::Engine;
 use quorate::runtime::Role;
 use quorate::{Client, ClientListener, Error, NodeId};
 
-use super::served::{Cluster, Counter};
+use super::served::{Counter, Served};
 
 fn secret(permission: Permission) -> Secret {
     Secret::new(format!("a secret of those who {permission}")).unwrap()
 }
 
 /// Opens an additional client listener on member `id` that requires a secret.
-async fn listener_with_secrets(cluster: &Cluster, id: u64) -> ClientListener {
+async fn listener_with_secrets(cluster: &Served, id: u64) -> ClientListener {
     let access = [Permission::Read, Permission::Write, Permission::Administer]
         .into_iter()
         .fold(ClientAccess::default(), |access, permission| access.secret(permission, secret(permission)));
@@ -29,7 +29,7 @@ fn config() -> ClientConfig {
 }
 
 pub(crate) async fn client_with_secret_is_limited_to_its_permission<E: Engine>() {
-    let cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
+    let cluster = Served::start::<E>(ClientListenerConfig::default()).await;
     let listener = listener_with_secrets(&cluster, 1).await;
     let member = || [(1_u64, listener.local_addr().to_string())];
     let client = |permission| -> Client<Counter> {
@@ -50,13 +50,9 @@ pub(crate) async fn client_with_secret_is_limited_to_its_permission<E: Engine>()
 }
 
 pub(crate) async fn admin_client_changes_membership_through_any_member<E: Engine>() {
-    let mut cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
-    cluster.start_member::<E>(4).await;
-    let follower = async {
-        let leader = cluster.node(1).wait_for_leader().await.unwrap();
-        (1..=3).find(|id| NodeId(*id) != leader).unwrap()
-    };
-    let follower = follower.await;
+    let mut cluster = Served::start::<E>(ClientListenerConfig::default()).await;
+    let [_, follower] = cluster.members.roles().await;
+    cluster.start_member(4).await;
     let listener = listener_with_secrets(&cluster, follower).await;
     let admin =
         |permission| AdminClient::remote("", [listener.local_addr().to_string()], Some(secret(permission)));

@@ -5,12 +5,11 @@ use quorate::backup::{BackupInfo, RestoreListener, restore_backup};
 use quorate::client::{ClientAccess, Permission};
 use quorate::config::ClientListenerConfig;
 use quorate::engine::Engine;
-use quorate::local::LocalNetwork;
 use quorate::{
     ApplyContext, ClientListener, FileLog, Node, NodeId, Queryable, StateMachine, snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};
-use tests::nodes::{local_node, lone_node};
+use tests::{ClusterSetup, lone_node};
 use tokio::io::{AsyncReadExt, copy, duplex};
 use tokio::join;
 use tokio::net::{TcpListener, TcpStream};
@@ -54,10 +53,8 @@ fn admin(address: impl ToString) -> AdminClient {
 }
 
 /// Starts 3 members with a large state, and a client listener on the first member.
-async fn cluster<E: Engine>() -> (Vec<Node<Text>>, ClientListener) {
-    let network = LocalNetwork::new();
-    let node = |id| local_node(&network, "texts", id, &[1, 2, 3], Text::default());
-    let nodes = [1, 2, 3].map(|id| node(id).engine::<E>().start().unwrap()).to_vec();
+async fn cluster<E: Engine>() -> ([Node<Text>; 3], ClientListener) {
+    let nodes = ClusterSetup::<E>::new("texts", 1..=3).start(Text::default).into_nodes();
     nodes[0].propose(LETTERS).await.unwrap();
     let listener = ClientListenerConfig::default().open_with_access(ANY, nodes[0].clone(), operators());
     (nodes, listener.await.unwrap())

@@ -7,7 +7,7 @@ use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::engine::Engine;
 use tests::authority::Authority;
 
-use super::served::{Cluster, Counter, LONG};
+use super::served::{Counter, LONG, Served};
 
 tests::on_every_engine! { tests::each: clients_and_operators_use_tls }
 
@@ -19,7 +19,7 @@ async fn encrypted<E: Engine>() {
     let authority = Authority::default();
     let [certificate, key] = authority.issue(&["node-1.counters.quorate", "127.0.0.1"]);
 
-    let cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
+    let cluster = Served::start::<E>(ClientListenerConfig::default()).await;
     let (authority, secret) = (authority.pem(), Secret::new("a secret of services").unwrap());
     let tls = ListenerTls::from_pem(&certificate, &key).unwrap();
     let tls = tls.admit_pem(Permission::Administer, &authority).unwrap();

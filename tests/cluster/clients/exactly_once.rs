@@ -15,7 +15,7 @@ use quorate::engine::Engine;
 use quorate::{Client, NodeId};
 use testkit::Random;
 
-use super::served::{Cluster, Counter, LONG};
+use super::served::{Counter, LONG, Served};
 
 /// Returns the duration of the fault test: `QUORATE_CLIENT_SECONDS`, or 15 s, which is enough for several faults.
 pub(crate) fn duration() -> Duration {
@@ -38,7 +38,7 @@ async fn increment(client: Client<Counter>, end: Arc<AtomicBool>) -> Vec<u64> {
 }
 
 pub(crate) async fn commands_under_faults_apply_exactly_once<E: Engine>() {
-    let mut cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
+    let mut cluster = Served::start::<E>(ClientListenerConfig::default()).await;
     let end = Arc::new(AtomicBool::new(false));
     let clients = [(); 3].map(|()| cluster.client(no_deadline()));
     // Each client has 4 commands in flight.
@@ -54,11 +54,11 @@ pub(crate) async fn commands_under_faults_apply_exactly_once<E: Engine>() {
         let victim = if random.below(2) == 0 { leader } else { random.below(3) + 1 };
         let fault_duration = Duration::from_millis(300 + random.below(2500));
         match random.below(3) {
-            0 => cluster.network.isolate(victim),
+            0 => cluster.members.network.isolate(victim),
             1 => {
                 cluster.stop(victim).await;
                 tokio::time::sleep(fault_duration / 2).await;
-                cluster.start_member::<E>(victim).await;
+                cluster.start_member(victim).await;
             }
             _ => {
                 // Only the responses in flight are lost.
@@ -67,7 +67,7 @@ pub(crate) async fn commands_under_faults_apply_exactly_once<E: Engine>() {
         }
         faults += 1;
         tokio::time::sleep(fault_duration).await;
-        cluster.network.heal();
+        cluster.members.network.heal();
     }
     end.store(true, Ordering::Relaxed);
     let (mut acknowledged, mut seen) = (0, BTreeSet::new());
@@ -86,7 +86,7 @@ pub(crate) async fn commands_under_faults_apply_exactly_once<E: Engine>() {
 }
 
 pub(crate) async fn client_reads_own_writes_on_every_member<E: Engine>() {
-    let cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
+    let cluster = Served::start::<E>(ClientListenerConfig::default()).await;
     let remote = cluster.client(no_deadline());
     let in_process =
         Client::with_config(InProcess::members((1..=3).map(|id| cluster.node(id).clone())), no_deadline());
@@ -101,7 +101,7 @@ pub(crate) async fn client_reads_own_writes_on_every_member<E: Engine>() {
 }
 
 pub(crate) async fn expired_session_without_pending_effect_is_replaced<E: Engine>() {
-    let cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
+    let cluster = Served::start::<E>(ClientListenerConfig::default()).await;
     let short_sessions = no_deadline().session_idle_max(Duration::from_millis(1));
     let client = cluster.client(short_sessions.clone());
     for round in 1..=5 {
@@ -123,11 +123,11 @@ pub(crate) async fn expired_session_without_pending_effect_is_replaced<E: Engine
 
 /// At the end, none of the client's original members remains.
 pub(crate) async fn client_continues_while_all_members_are_replaced<E: Engine>() {
-    let mut cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
+    let mut cluster = Served::start::<E>(ClientListenerConfig::default()).await;
     let (client, end) = (cluster.client(ClientConfig::default()), Arc::new(AtomicBool::new(false)));
     let worker = tokio::spawn(increment(client.clone(), end.clone()));
     for (old, new) in [(1, 4), (2, 5), (3, 6)] {
-        cluster.start_member::<E>(new).await;
+        cluster.start_member(new).await;
         let wanted = Membership::of_voters((old + 1..=new).map(NodeId)).unwrap();
         // If the leader is lost meanwhile, the outcome is unknown; repeating the request is harmless.
         while let Err(error) = cluster.node(new - 1).change_membership(wanted.clone()).await {

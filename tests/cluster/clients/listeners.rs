@@ -9,10 +9,11 @@ use quorate::engine::Engine;
 use quorate::machine::{Index, Payload, SessionId};
 use quorate::storage::SessionOp;
 use quorate::{Client, Error, ReadLevel};
+use tests::wait::eventually;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::served::{Cluster, Counter, LONG};
+use super::served::{Counter, LONG, Served};
 
 fn client_config() -> ClientConfig {
     ClientConfig::default().deadline(Duration::from_secs(20))
@@ -23,7 +24,7 @@ fn handshake(cluster: &str) -> Vec<u8> {
 }
 
 /// Connects to member 1 and completes the handshake.
-async fn connected(cluster: &Cluster) -> TcpStream {
+async fn connected(cluster: &Served) -> TcpStream {
     let mut stream = TcpStream::connect(cluster.address(1)).await.unwrap();
     stream.write_all(&handshake("counters")).await.unwrap();
     assert_eq!(stream.read_u8().await.unwrap(), 0);
@@ -39,7 +40,7 @@ async fn read_until_closed(stream: &mut TcpStream) -> Vec<u8> {
 }
 
 pub(crate) async fn invalid_input_is_refused_and_listener_stays_open<E: Engine>() {
-    let cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
+    let cluster = Served::start::<E>(ClientListenerConfig::default()).await;
     let address = cluster.address(1);
     let mut invalid: Vec<Vec<u8>> = vec![b"GET / HTTP/1.1\r\nHost: here\r\n\r\n".to_vec(), vec![0xff; 4096]];
     let frames: [&[u8]; 5] = [
@@ -65,7 +66,7 @@ pub(crate) async fn invalid_input_is_refused_and_listener_stays_open<E: Engine>(
 
 pub(crate) async fn incomplete_request_delays_no_other_client<E: Engine>() {
     let small_budget = ClientListenerConfig::default().bytes_max(1 << 20);
-    let cluster = Cluster::start::<E>(small_budget).await;
+    let cluster = Served::start::<E>(small_budget).await;
     let member = [(1_u64, cluster.address(1).to_string())];
     let client: Client<Counter> = Client::with_config(Remote::members("counters", member), client_config());
     client.execute(&1).await.unwrap();
@@ -109,7 +110,7 @@ pub(crate) async fn unread_responses_are_dropped_and_can_be_retried<E: Engine>()
     const DROPPED: u8 = 6;
     let frame_max = Duration::from_secs(60);
     let small_budget = ClientListenerConfig::default().answers_bytes_max(1 << 20).frame_max(frame_max);
-    let cluster = Cluster::start::<E>(small_budget).await;
+    let cluster = Served::start::<E>(small_budget).await;
     let member = [(1_u64, cluster.address(1).to_string())];
     let client: Client<Counter> = Client::with_config(Remote::members("counters", member), client_config());
     client.execute(&0).await.unwrap();
@@ -126,9 +127,8 @@ pub(crate) async fn unread_responses_are_dropped_and_can_be_retried<E: Engine>()
     for sequence in 1..=COMMANDS {
         stream.write_all(&request(sequence)).await.unwrap();
     }
-    while client.query(&()).await.expect("other clients get their responses") < COMMANDS * LONG {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    let count = async || client.query(&()).await.expect("other clients get their responses");
+    eventually("all commands are applied", async || count().await >= COMMANDS * LONG).await;
     let mut dropped = 0;
     for _ in 1..=COMMANDS {
         dropped += u64::from(reply(&mut stream).await.0 == DROPPED);
@@ -142,7 +142,7 @@ pub(crate) async fn unread_responses_are_dropped_and_can_be_retried<E: Engine>()
 }
 
 pub(crate) async fn unreachable_member_delays_no_read<E: Engine>() {
-    let cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
+    let cluster = Served::start::<E>(ClientListenerConfig::default()).await;
     cluster.client(client_config()).execute(&1).await.unwrap();
     let members = [(1_u64, "127.0.0.1:1".to_owned()), (2, cluster.address(2).to_string())];
     let long = client_config().pause(Duration::from_secs(10));
@@ -155,7 +155,7 @@ pub(crate) async fn unreachable_member_delays_no_read<E: Engine>() {
 
 pub(crate) async fn clients_beyond_the_limit_are_refused_with_a_reason<E: Engine>() {
     let few = ClientListenerConfig::default().connections_max(1);
-    let cluster = Cluster::start::<E>(few).await;
+    let cluster = Served::start::<E>(few).await;
     let _first = connected(&cluster).await;
     let mut second = TcpStream::connect(cluster.address(1)).await.unwrap();
     second.write_all(&handshake("counters")).await.unwrap();
@@ -166,7 +166,7 @@ pub(crate) async fn clients_beyond_the_limit_are_refused_with_a_reason<E: Engine
 
 pub(crate) async fn listener_with_extreme_options_serves_or_fails_to_open<E: Engine>() {
     let many = ClientListenerConfig::default().requests_max(usize::MAX);
-    let cluster = Cluster::start::<E>(many).await;
+    let cluster = Served::start::<E>(many).await;
     assert!(cluster.client(client_config()).execute(&1).await.is_ok());
     let nobody = ClientListenerConfig::default().connections_max(0);
     let refused = nobody.open("127.0.0.1:0", cluster.node(1).clone()).await.unwrap_err();
@@ -175,19 +175,17 @@ pub(crate) async fn listener_with_extreme_options_serves_or_fails_to_open<E: Eng
 
 /// A failure of the client's machine does not close the connection, so the listener needs keepalive.
 pub(crate) async fn idle_connection_has_keepalive<E: Engine>() {
-    let cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
+    let cluster = Served::start::<E>(ClientListenerConfig::default()).await;
     let stream = connected(&cluster).await;
     #[cfg(target_os = "linux")]
-    tokio::time::timeout(
-        Duration::from_secs(60),
-        tests::wait_while(|| !tests::keepalive::is_probed(cluster.address(1), stream.local_addr().unwrap())),
-    )
-    .await
-    .expect("the connection has a keepalive timer");
+    eventually("the connection has a keepalive timer", async || {
+        tests::keepalive::is_probed(cluster.address(1), stream.local_addr().unwrap())
+    })
+    .await;
 }
 
 pub(crate) async fn member_errors_reach_client<E: Engine>() {
-    let cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
+    let cluster = Served::start::<E>(ClientListenerConfig::default()).await;
     let mut stream = TcpStream::connect(cluster.address(1)).await.unwrap();
     drop(stream.write_all(&handshake("counters")).await);
     for id in 2..=3 {
@@ -205,7 +203,7 @@ pub(crate) async fn silent_unauthenticated_connections_block_no_client<E: Engine
     // No timeout expires during this test.
     let frame_max = Duration::from_secs(3600);
     let config = ClientListenerConfig::default().connections_max(1).frame_max(frame_max);
-    let cluster = Cluster::start::<E>(config).await;
+    let cluster = Served::start::<E>(config).await;
     let mut unauthenticated = Vec::new();
     for _ in 0..64 {
         unauthenticated.push(TcpStream::connect(cluster.address(1)).await.unwrap());
@@ -220,7 +218,7 @@ pub(crate) async fn silent_unauthenticated_connections_block_no_client<E: Engine
 
 pub(crate) async fn client_awaiting_response_is_not_idle<E: Engine>() {
     let idle_max = Duration::from_millis(200);
-    let cluster = Cluster::start::<E>(ClientListenerConfig::default().idle_max(idle_max)).await;
+    let cluster = Served::start::<E>(ClientListenerConfig::default().idle_max(idle_max)).await;
     for id in 2..=3 {
         cluster.node(id).shutdown().await;
     }

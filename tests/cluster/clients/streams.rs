@@ -11,11 +11,11 @@ use quorate::backup::RestoreListener;
 use quorate::client::{ByteStream, ClientAccess, ClientCredentials, Incoming, Permission, Remote, Secret};
 use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::engine::Engine;
-use quorate::local::{MemoryLog, SharedMemoryLog};
+use quorate::local::SharedMemoryLog;
 use quorate::{Client, ClientListener, Host, Node, NodeId, Tcp};
 use tests::duplex_network::DuplexNetwork;
-use tests::nodes::lone_node;
 use tests::sum::Sum;
+use tests::{ClusterSetup, lone_node};
 use tokio::io::{AsyncReadExt, duplex};
 
 fn secret(byte: u8) -> Secret {
@@ -65,11 +65,9 @@ fn client(address: &str, credentials: ClientCredentials) -> Client<Sum> {
 
 pub(crate) async fn member_is_added_and_moved_by_url<E: Engine>() {
     let network = DuplexNetwork::default();
+    let setup = ClusterSetup::<E>::new("sums", 1..=3);
     let start = |id, address: &str| {
-        let node =
-            Node::builder("sums", id, [1, 2, 3], Sum::default()).engine::<E>().storage(MemoryLog::default());
-        let node = if id > 3 { node.join() } else { node };
-        node.transport(transport(&network, id, address)).start().unwrap()
+        setup.builder(id, Sum(0)).transport(transport(&network, id, address)).start().unwrap()
     };
     let nodes = urls("members").map(|(id, address)| start(id, &address));
     let _listener = serve(listen(&network, &url(1, "clients")), &nodes[0], access());

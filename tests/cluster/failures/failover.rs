@@ -2,39 +2,34 @@
 
 use std::time::Duration;
 
-use quorate::NodeId;
 use quorate::engine::Engine;
 use quorate::transport::TransportEvent;
 use tokio::time::{Instant, pause, sleep};
 
-use crate::harness::distant::DistantCluster;
+use crate::harness::distant::distant_cluster;
 use crate::harness::ledger::number;
 
 const ROUND_TRIP: Duration = Duration::from_millis(2);
 const ELECTION_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
-/// Reports to all other members that the process of `node` has ended.
-fn report_down(cluster: &DistantCluster, node: NodeId) {
-    for other in cluster.nodes.iter().filter(|other| other.id() != node) {
-        cluster.report(other.id(), TransportEvent::Unreachable(node));
-        cluster.report(other.id(), TransportEvent::Down(node));
-    }
-}
-
 /// Cuts the leader off just after a write, and returns the time until a write at a follower succeeds.
 async fn gap<E: Engine>(members: u64, options: E::Options, is_reported: bool) -> Duration {
-    let cluster = DistantCluster::start::<E>(members, ROUND_TRIP, options).await;
-    let (leader, follower) = cluster.leader_and_follower();
+    let (mut cluster, network) = distant_cluster::<E>(members, ROUND_TRIP, options).await;
+    let [leader, follower] = cluster.roles().await.map(|id| cluster.node(id));
     follower.propose(number(1)).await.unwrap();
-    cluster.cut_off(leader.id());
+    network.cut_off(leader.id());
     let begun = Instant::now();
     if is_reported {
-        report_down(&cluster, leader.id());
+        // The other members learn that the leader's process has ended.
+        for other in cluster.nodes().iter().filter(|other| other.id() != leader.id()) {
+            network.report(other.id(), TransportEvent::Unreachable(leader.id()));
+            network.report(other.id(), TransportEvent::Down(leader.id()));
+        }
     }
     // Multi-Paxos does not know the outcome of a write that was forwarded to the lost leader.
     while follower.propose(number(2)).await.is_err() {}
     let gap = begun.elapsed();
-    tests::stop(cluster.nodes).await;
+    cluster.stop_all().await;
     gap
 }
 
@@ -57,20 +52,19 @@ pub(crate) async fn silent_leader_is_replaced_just_after_minimum_timeout<E: Engi
 
 pub(crate) async fn reset_links_and_minority_of_false_reports_cause_no_election<E: Engine>() {
     pause();
-    let cluster = DistantCluster::start::<E>(3, ROUND_TRIP, E::Options::default()).await;
-    let leader = cluster.leader_and_follower().0;
+    let (cluster, network) = distant_cluster::<E>(3, ROUND_TRIP, E::Options::default()).await;
+    let [leader, followers @ ..] = cluster.roles::<3>().await.map(|id| cluster.node(id));
     let generation = leader.status().generation;
-    let followers: Vec<_> = cluster.nodes.iter().filter(|node| node.id() != leader.id()).collect();
     // The interval is no multiple of a heartbeat, so the reports arrive at all phases.
     for misled in followers.iter().cycle().take(20) {
         for follower in &followers {
-            cluster.report(follower.id(), TransportEvent::Unreachable(leader.id()));
-            cluster.report(follower.id(), TransportEvent::Connected(leader.id()));
+            network.report(follower.id(), TransportEvent::Unreachable(leader.id()));
+            network.report(follower.id(), TransportEvent::Connected(leader.id()));
         }
-        cluster.report(misled.id(), TransportEvent::Down(leader.id()));
+        network.report(misled.id(), TransportEvent::Down(leader.id()));
         sleep(Duration::from_millis(311)).await;
     }
-    assert!(cluster.nodes.iter().all(|node| node.status().generation == generation));
+    assert!(cluster.nodes().iter().all(|node| node.status().generation == generation));
 }
 
 /// The leader may be alive behind a firewall that refuses connections, and serve reads until its lease ends.

@@ -5,19 +5,18 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use quorate::config::ApplyOn;
 use quorate::engine::{Batch, Engine, Entry};
-use quorate::local::LocalNetwork;
 use quorate::machine::Index;
 use quorate::runtime::Role;
 use quorate::storage::{Identity, Recovered, Simple, SimpleLog, StorageError};
 use quorate::{Error, FileLog, Node, NodeConfig};
 use testkit::simulator::Image;
+use tests::nodes::wait_until_stopped;
+use tests::wait::eventually;
 
-use crate::failures::termination::wait_until_stopped;
-use crate::harness::ledger::{FATAL, Ledger, SLOW, in_memory, leader, member, number, single_node};
+use crate::harness::ledger::{FATAL, Ledger, SLOW, in_memory, leader, ledgers, number, single_node};
 
 pub(crate) async fn slow_state_machine_causes_no_election<E: Engine>() {
     let nodes = in_memory::<E>(&NodeConfig::default().apply_on(Some(ApplyOn::Thread)));
@@ -109,10 +108,11 @@ impl SimpleLog for FlakyLog {
 
 /// Starts 3 nodes on [`FlakyLog`]s. Returns the leader, the leader's log, and the 2 followers.
 async fn flaky_cluster<E: Engine>() -> (Node<Ledger>, FlakyLog, [Node<Ledger>; 2]) {
-    let (network, logs) = (LocalNetwork::new(), [(); 3].map(|()| FlakyLog::default()));
+    let setup = ledgers::<E>(1..=3);
+    let logs = [(); 3].map(|()| FlakyLog::default());
     let log = |id: u64| logs[id as usize - 1].clone();
     let nodes =
-        [1, 2, 3].map(|id| member::<E, _>(&network, id, Simple::new(log(id)), &NodeConfig::default()));
+        [1, 2, 3].map(|id| setup.builder_on(id, Ledger::default(), Simple::new(log(id))).start().unwrap());
     let first = leader(&nodes).await;
     let id = first.id().0;
     (first, log(id), [id, id + 1].map(|at| nodes[at as usize % 3].clone()))
@@ -146,8 +146,6 @@ pub(crate) async fn leader_with_hung_disk_steps_down<E: Engine>() {
     drop(first.propose(number(1)));
     let mut status = first.watch();
     status.wait_for(|status| status.role != Role::Leader).await.unwrap();
-    while other.propose(number(2)).await.is_err() {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    eventually("a write at a follower", async || other.propose(number(2)).await).await;
     assert!(other.read(|ledger| ledger.0.contains(&1)).await.unwrap());
 }

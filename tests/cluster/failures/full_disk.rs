@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use quorate::config::FileLogConfig;
 use quorate::engine::Engine;
-use quorate::local::LocalNetwork;
 use quorate::{Error, FileLog, Node, NodeConfig, NodeId, Status};
 use storage_file::disk::RealFolder;
 use storage_file::faulty::FaultPlan;
+use tests::TestCluster;
+use tests::wait::eventually;
 use tokio::time::timeout;
 
-use crate::harness::ledger::{Ledger, member, number, single_node};
-use tests::stop;
+use crate::harness::ledger::{Ledger, ledgers, number, single_node};
 
 /// Opens a file log whose free disk space `plan` controls.
 fn log_on(plan: &FaultPlan, dir: &Path, segment_bytes: u64) -> FileLog {
@@ -23,13 +23,10 @@ fn log_on(plan: &FaultPlan, dir: &Path, segment_bytes: u64) -> FileLog {
 }
 
 async fn write_until_accepted(node: &Node<Ledger>, value: u64) {
-    loop {
-        match node.propose(number(value)).await {
-            Ok(_) => return,
-            Err(error) => assert_eq!(error, Error::StorageFull),
-        }
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    eventually("the disk accepts a write", async || {
+        node.propose(number(value)).await.inspect_err(|error| assert_eq!(*error, Error::StorageFull))
+    })
+    .await;
 }
 
 /// Proposes large commands until the disk is full. Returns the number of acknowledged commands.
@@ -65,37 +62,26 @@ pub(crate) async fn full_disk_refuses_writes_until_space_is_freed<E: Engine>() {
     node.shutdown().await;
 }
 
-/// A 3-node cluster in which a follower has a full disk.
-struct Trio {
-    nodes: [Node<Ledger>; 3],
-    network: LocalNetwork,
-    /// The fault plan of the full disk.
-    plan: FaultPlan,
-    /// The positions in `nodes` of the leader, the node with the full disk, and the third node.
-    roles: [usize; 3],
-    _dir: tempfile::TempDir,
-}
-
-impl Trio {
-    async fn start<E: Engine>() -> Self {
-        let (dir, network) = (tempfile::tempdir().unwrap(), LocalNetwork::new());
-        let plans = [(); 3].map(|()| FaultPlan::default());
-        let nodes = [1, 2, 3].map(|id| {
-            // A log learns that its disk is full when a thread preallocates the next segment. That must happen before the current segment
-            // is full, also on a loaded machine.
-            let log = log_on(&plans[id as usize - 1], &dir.path().join(id.to_string()), 512 << 10);
-            member::<E, _>(&network, id, log, &NodeConfig::default())
-        });
-        let leader = nodes[0].wait_for_leader().await.unwrap().0 as usize - 1;
-        let roles = [leader, (leader + 1) % 3, (leader + 2) % 3];
-        let plan = plans[roles[1]].clone();
-        plan.set_room(Some(1 << 20));
-        for count in 0..1000 {
-            nodes[leader].propose((count, vec![7; 4000])).await.unwrap();
-            wait_for_follower(&nodes[roles[1]]).await;
-        }
-        Self { nodes, network, plan, roles, _dir: dir }
+/// Starts 3 nodes, and fills the disk of a follower. Returns the cluster, the fault plan of that disk,
+/// and the IDs of the leader, the node with the full disk and the third node.
+async fn with_full_follower<E: Engine>() -> (TestCluster<Ledger>, FaultPlan, [u64; 3]) {
+    let plans = [(); 3].map(|()| FaultPlan::default());
+    let disks = plans.clone();
+    let cluster = ledgers::<E>(1..=3).start_with(move |setup, id| {
+        // A log learns that its disk is full when a thread preallocates the next segment. That must
+        // happen before the current segment is full, also on a loaded machine.
+        let log = log_on(&disks[id as usize - 1], &setup.directory(id), 512 << 10);
+        setup.builder_on(id, Ledger::default(), log)
+    });
+    let cluster = cluster.unwrap();
+    let [leader, full, third] = cluster.roles().await;
+    let plan = plans[full as usize - 1].clone();
+    plan.set_room(Some(1 << 20));
+    for count in 0..1000 {
+        cluster.node(leader).propose((count, vec![7; 4000])).await.unwrap();
+        wait_for_follower(cluster.node(full)).await;
     }
+    (cluster, plan, [leader, full, third])
 }
 
 /// Waits until the follower has written all committed entries, or refuses entries. The entries in flight at that time must fit into a
@@ -111,24 +97,24 @@ async fn wait_for_follower(follower: &Node<Ledger>) {
 }
 
 pub(crate) async fn full_disk_on_follower_does_not_stop_cluster<E: Engine>() {
-    let Trio { nodes, plan, roles: [_, full, _], .. } = &Trio::start::<E>().await;
-    let refused = nodes[*full].propose(number(1)).await;
+    let (mut cluster, plan, [_, full, _]) = with_full_follower::<E>().await;
+    let refused = cluster.node(full).propose(number(1)).await;
     assert_eq!(refused, Err(Error::StorageFull));
     plan.set_room(None);
-    write_until_accepted(&nodes[*full], 2).await;
-    assert_eq!(nodes[*full].read(|ledger| ledger.0.len()).await, Ok(1001));
-    stop(nodes.clone()).await;
+    write_until_accepted(cluster.node(full), 2).await;
+    assert_eq!(cluster.node(full).read(|ledger| ledger.0.len()).await, Ok(1001));
+    cluster.stop_all().await;
 }
 
 /// Replicated entries must not use up the space that is reserved for votes.
 pub(crate) async fn member_with_full_disk_still_votes<E: Engine>() {
-    let Trio { nodes, network, plan, roles: [leader, full, third], .. } = &Trio::start::<E>().await;
-    network.isolate(*leader as u64 + 1);
-    let mut status = nodes[*third].watch();
-    let elected = status.wait_for(|status| status.leader == Some(NodeId(*third as u64 + 1)));
+    let (mut cluster, plan, [leader, full, third]) = with_full_follower::<E>().await;
+    cluster.network.isolate(leader);
+    let mut status = cluster.node(third).watch();
+    let elected = status.wait_for(|status| status.leader == Some(NodeId(third)));
     timeout(Duration::from_secs(30), elected).await.expect("two of three are a majority").unwrap();
     plan.set_room(None);
-    write_until_accepted(&nodes[*full], 2).await;
-    assert_eq!(nodes[*third].read(|ledger| ledger.0.len()).await, Ok(1001));
-    stop(nodes.clone()).await;
+    write_until_accepted(cluster.node(full), 2).await;
+    assert_eq!(cluster.node(third).read(|ledger| ledger.0.len()).await, Ok(1001));
+    cluster.stop_all().await;
 }

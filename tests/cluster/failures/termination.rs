@@ -10,66 +10,43 @@ use futures::future::{join_all, select_all};
 use quorate::admin::{NewCluster, UnsafeRecovery};
 use quorate::config::ApplyOn;
 use quorate::engine::Engine;
-use quorate::local::{LocalNetwork, MemoryLog};
+use quorate::local::LocalTransport;
 use quorate::machine::Index;
-use quorate::storage::LogStorage;
 use quorate::transport::SystemClock;
-use quorate::{Error, FileLog, Node, NodeConfig, NodeId, Status};
+use quorate::{Error, FileLog, NodeConfig, NodeId, Status};
+use tests::nodes::wait_until_stopped;
+use tests::wait::eventually;
+use tests::{ClusterSetup, NodeBuilder, TestCluster, short_segments};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
 use crate::harness::fault_injection::{FaultPoint, FaultSwitch, Faulty};
-use crate::harness::ledger::{Ledger, leader, number, short_segments, single_node};
+use crate::harness::ledger::{Ledger, leader, ledgers, number, single_node};
 
 /// A timeout that suffices even on a loaded machine.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn log(dir: &Path) -> FileLog {
     FileLog::open_with_config(dir, short_segments()).expect("the directory is unlocked")
 }
 
-/// Starts a node whose log, transport, clock and engine are controlled by `switch`.
-fn faulty_node<E: Engine>(
+/// Returns a builder for node `id`, whose log, transport, clock and engine are controlled by `switch`.
+fn faulty_node<E: Engine, L>(
+    setup: &ClusterSetup<Faulty<E>, L>,
     id: u64,
-    members: &[u64],
-    log: impl LogStorage,
-    network: &LocalNetwork,
     switch: &FaultSwitch,
-    config: NodeConfig,
-) -> Node<Ledger> {
-    Node::builder("ledger", id, members.to_vec(), Ledger::default())
-        .config(config)
-        .storage(Faulty::new(log, switch.clone()))
-        .transport(Faulty::new(network.transport(id), switch.clone()))
+) -> NodeBuilder<Ledger, Faulty<E>, Faulty<L>, Faulty<LocalTransport>> {
+    setup
+        .builder_on(id, Ledger::default(), Faulty::new(setup.log(id), switch.clone()))
+        .transport(Faulty::new(setup.network.transport(id), switch.clone()))
         .clock(Faulty::new(SystemClock::new(), switch.clone()))
-        .engine::<Faulty<E>>()
         .engine_options(Faulty::new(E::Options::default(), switch.clone()))
-        .start()
-        .unwrap()
 }
 
-fn three_faulty_nodes<E: Engine>(
-    network: &LocalNetwork,
-    switches: &[FaultSwitch; 3],
-    config: &NodeConfig,
-) -> [Node<Ledger>; 3] {
-    [1, 2, 3].map(|id: u64| {
-        faulty_node::<E>(
-            id,
-            &[1, 2, 3],
-            MemoryLog::new(),
-            network,
-            &switches[id as usize - 1],
-            config.clone(),
-        )
-    })
-}
-
-/// Waits until `node` has stopped, and returns its status.
-pub(crate) async fn wait_until_stopped(node: &Node<Ledger>) -> Status {
-    let mut status = node.watch();
-    let ended = timeout(TIMEOUT, status.wait_for(|status| status.stopped.is_some())).await;
-    ended.expect("the node reports that it has stopped").unwrap().clone()
+fn three_faulty_nodes<E: Engine>(switches: &[FaultSwitch; 3], config: NodeConfig) -> TestCluster<Ledger> {
+    let switches = switches.clone();
+    let setup = ledgers::<Faulty<E>>(1..=3).config(config);
+    setup.start_with(move |setup, id| faulty_node(setup, id, &switches[id as usize - 1])).unwrap()
 }
 
 fn assert_stopped_with(status: &Status, fragment: &str) {
@@ -88,8 +65,8 @@ pub(crate) async fn component_panic_stops_node_with_cause<E: Engine>() {
         FaultPoint::Engine,
     ];
     join_all(log_points.into_iter().chain(others).map(async |point| {
-        let (network, switches) = (LocalNetwork::new(), [(); 3].map(|()| FaultSwitch::default()));
-        let nodes = three_faulty_nodes::<E>(&network, &switches, &NodeConfig::default());
+        let switches = [(); 3].map(|()| FaultSwitch::default());
+        let nodes = three_faulty_nodes::<E>(&switches, NodeConfig::default()).into_nodes::<3>();
         let first = leader(&nodes).await;
         switches[first.id().0 as usize - 1].arm(point);
         let (write, read) = (first.propose(number(1)), first.read(|_| ()));
@@ -110,14 +87,7 @@ pub(crate) async fn component_panic_stops_node_with_cause<E: Engine>() {
 
 pub(crate) async fn supervised_task_panic_stops_node_with_cause<E: Engine>() {
     // Without the other members, the write waits.
-    let node = faulty_node::<E>(
-        1,
-        &[1, 2, 3],
-        MemoryLog::new(),
-        &LocalNetwork::new(),
-        &FaultSwitch::default(),
-        NodeConfig::default(),
-    );
+    let node = faulty_node::<E, _>(&ledgers(1..=3), 1, &FaultSwitch::default()).start().unwrap();
     node.supervise("a task that ends", async {}).await;
     let write = node.propose(number(1));
     node.supervise("the cleanup task", async { panic!("on purpose") }).await;
@@ -133,33 +103,25 @@ fn has_thread(name: &str) -> bool {
 }
 
 pub(crate) async fn panicked_node_releases_lock_and_thread<E: Engine>() {
-    let dir = tempfile::tempdir().unwrap();
     // The thread is named after the node ID, so the ID must differ from those of concurrent tests.
     let id = 7000 + E::NAME.0.len() as u64;
+    let setup = ledgers([id]).on_files();
     for point in [FaultPoint::LogWrite, FaultPoint::Timer] {
         let switch = FaultSwitch::default();
-        let node = faulty_node::<E>(
-            id,
-            &[id],
-            log(dir.path()),
-            &LocalNetwork::new(),
-            &switch,
-            NodeConfig::default(),
-        );
+        let node = faulty_node::<E, _>(&setup, id, &switch).start().unwrap();
         node.propose(number(1)).await.unwrap();
         switch.arm(point);
         drop(node.propose(number(2)));
         wait_until_stopped(&node).await;
         timeout(TIMEOUT, node.shutdown()).await.unwrap();
-        tests::wait_while(|| has_thread(&format!("apply-{id}"))).await;
+        eventually("the thread ends", async || !has_thread(&format!("apply-{id}"))).await;
     }
-    drop(log(dir.path()));
+    drop(setup.log(id));
 }
 
 pub(crate) async fn snapshot_storage_panic_stops_node_with_cause<E: Engine>() {
     let switch = FaultSwitch::default();
-    let node =
-        faulty_node::<E>(1, &[1], MemoryLog::new(), &LocalNetwork::new(), &switch, NodeConfig::default());
+    let node = faulty_node::<E, _>(&ledgers([1]), 1, &switch).start().unwrap();
     node.propose(number(1)).await.unwrap();
     switch.arm(FaultPoint::Snapshots);
     let error = timeout(TIMEOUT, node.take_snapshot()).await.expect("the request completes").unwrap_err();
@@ -242,49 +204,41 @@ pub(crate) async fn snapshot_storage_on_single_thread_does_not_deadlock<E: Engin
     }
 }
 
-/// A cluster of 3 members with fault switches. Nodes 1 and 2 have compacted their logs. Node 3 is isolated, and needs a snapshot once the
-/// network heals.
-struct LaggingCluster {
-    network: LocalNetwork,
-    switches: [FaultSwitch; 3],
-    nodes: [Node<Ledger>; 3],
-}
-
 /// The number of values to write, which makes a snapshot longer than 1 chunk.
 const MANY: usize = 150_000;
 
-impl LaggingCluster {
-    async fn start<E: Engine>(switches: [FaultSwitch; 3], apply_on: ApplyOn) -> Self {
-        let config = NodeConfig::default()
-            .apply_on(Some(apply_on))
-            .keep_bytes(0)
-            .keep_bytes_max(0)
-            .heartbeat(Duration::from_millis(20))
-            .election_timeout_min(Duration::from_millis(100))
-            .election_timeout_max(Duration::from_millis(300));
-        let network = LocalNetwork::new();
-        let nodes = three_faulty_nodes::<E>(&network, &switches, &config);
-        nodes[0].propose(number(1)).await.unwrap();
-        network.isolate(3);
-        for _ in 0..3 {
-            while nodes[0].propose_batch(vec![number(u64::MAX); MANY / 3]).await.is_err() {}
-        }
-        for node in &nodes[..2] {
-            node.read(|_| ()).await.unwrap();
-            node.take_snapshot().await.unwrap();
-        }
-        Self { network, switches, nodes }
+/// Starts 3 members. Nodes 1 and 2 have compacted their logs. Node 3 is isolated, and needs a snapshot
+/// once the network heals.
+async fn lagging_cluster<E: Engine>(switches: &[FaultSwitch; 3], apply_on: ApplyOn) -> TestCluster<Ledger> {
+    let config = NodeConfig::default()
+        .apply_on(Some(apply_on))
+        .keep_bytes(0)
+        .keep_bytes_max(0)
+        .heartbeat(Duration::from_millis(20))
+        .election_timeout_min(Duration::from_millis(100))
+        .election_timeout_max(Duration::from_millis(300));
+    let cluster = three_faulty_nodes::<E>(switches, config);
+    let nodes = cluster.nodes();
+    nodes[0].propose(number(1)).await.unwrap();
+    cluster.network.isolate(3);
+    for _ in 0..3 {
+        while nodes[0].propose_batch(vec![number(u64::MAX); MANY / 3]).await.is_err() {}
     }
+    for node in &nodes[..2] {
+        node.read(|_| ()).await.unwrap();
+        node.take_snapshot().await.unwrap();
+    }
+    cluster
 }
 
 pub(crate) async fn snapshot_transfer_panic_stops_node_with_cause<E: Engine>() {
     for (point, members) in [(FaultPoint::SnapshotSent, 0..2), (FaultPoint::SnapshotReceived, 2..3)] {
-        let LaggingCluster { network, switches, nodes } =
-            LaggingCluster::start::<E>(Default::default(), ApplyOn::Thread).await;
+        let switches = [(); 3].map(|()| FaultSwitch::default());
+        let cluster = lagging_cluster::<E>(&switches, ApplyOn::Thread).await;
         switches.iter().for_each(|switch| switch.arm(point));
-        network.heal();
+        cluster.network.heal();
         // Node 1 or node 2 may be the sender.
-        let ends = nodes[members].iter().map(|node| Box::pin(wait_until_stopped(node)));
+        let ends = cluster.nodes()[members].iter().map(|node| Box::pin(wait_until_stopped(node)));
         let (status, ..) = select_all(ends).await;
         assert_stopped_with(&status, &format!("its snapshot storage panicked: {point:?} on purpose"));
     }
@@ -296,16 +250,13 @@ pub(crate) async fn snapshot_install_on_single_thread_does_not_deadlock<E: Engin
     thread::spawn(move || {
         current_thread().block_on(async {
             let switches = [FaultSwitch::default(), FaultSwitch::default(), FaultSwitch::on_runtime()];
-            let LaggingCluster { network, nodes, .. } =
-                LaggingCluster::start::<E>(switches, ApplyOn::Inline).await;
-            network.heal();
-            let count = loop {
-                match nodes[2].read(|ledger| ledger.0.len()).await {
-                    Ok(count) if count > MANY => break count,
-                    _ => tokio::time::sleep(Duration::from_millis(5)).await,
-                }
+            let cluster = lagging_cluster::<E>(&switches, ApplyOn::Inline).await;
+            cluster.network.heal();
+            let read = async || {
+                cluster.node(3).read(|ledger| ledger.0.len()).await.ok().filter(|count| *count > MANY)
             };
-            let _ = done.send((count, nodes[2].status().snapshot));
+            let count = eventually("node 3 catches up", read).await;
+            let _ = done.send((count, cluster.node(3).status().snapshot));
         });
     });
     let (count, snapshot) = is_done.recv_timeout(TIMEOUT).expect("the node installs the snapshot");
@@ -314,14 +265,13 @@ pub(crate) async fn snapshot_install_on_single_thread_does_not_deadlock<E: Engin
 
 /// A peer becomes unreachable during a snapshot transfer, and does not return.
 pub(crate) async fn snapshot_without_receivers_is_closed<E: Engine>() {
-    let LaggingCluster { network, switches, nodes: _nodes } =
-        LaggingCluster::start::<E>(Default::default(), ApplyOn::Thread).await;
+    let switches = [(); 3].map(|()| FaultSwitch::default());
+    let cluster = lagging_cluster::<E>(&switches, ApplyOn::Thread).await;
     switches[..2].iter().for_each(|switch| switch.arm(FaultPoint::Bulk));
-    network.heal();
+    cluster.network.heal();
     let open = || switches.iter().map(|switch| switch.open.load(Ordering::SeqCst)).sum::<usize>();
-    let becomes = |wanted: bool| tests::wait_while(move || (open() > 0) != wanted);
-    timeout(TIMEOUT, becomes(true)).await.expect("a snapshot transfer starts");
-    network.isolate(3);
+    eventually("a snapshot transfer starts", async || open() > 0).await;
+    cluster.network.isolate(3);
     switches[..2].iter().for_each(|switch| switch.lost.store(3, Ordering::SeqCst));
-    timeout(TIMEOUT, becomes(false)).await.expect("no snapshot stays open");
+    eventually("no snapshot stays open", async || open() == 0).await;
 }

@@ -1,4 +1,4 @@
-//! [`DistantCluster`]: nodes in virtual time, whose frames have a delay, and whose processes and links can fail.
+//! [`DistantNetwork`]: a network in virtual time, whose frames have a delay, and whose links can fail.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -8,14 +8,15 @@ use std::time::Duration;
 
 use quorate::config::ApplyOn;
 use quorate::engine::Engine;
-use quorate::local::{LocalNetwork, MemoryLog};
+use quorate::local::{LocalNetwork, LocalTransport};
 use quorate::storage::Identity;
 use quorate::transport::{Frame, Lane, SendError, Transport, TransportError, TransportEvent};
-use quorate::{Node, NodeConfig, NodeId};
+use quorate::{NodeConfig, NodeId};
+use tests::TestCluster;
 use tests::virtual_clock::VirtualClock;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
-use super::ledger::{Ledger, number};
+use super::ledger::{Ledger, ledgers, number};
 
 /// The state that a test shares with the transport of a node.
 #[derive(Default)]
@@ -68,43 +69,43 @@ impl<T: Transport> Transport for Distant<T> {
     }
 }
 
-/// A cluster with logs in memory and the same round trip between all members. The runtime's time must be paused.
-pub(crate) struct DistantCluster {
-    pub(crate) nodes: Vec<Node<Ledger>>,
+/// A network with the same round trip between all members. The runtime's time must be paused.
+#[derive(Clone)]
+pub(crate) struct DistantNetwork {
+    local: LocalNetwork,
     ports: Vec<Arc<Mutex<Port>>>,
     delay: Duration,
 }
 
-impl DistantCluster {
-    /// Starts the nodes, and waits until they have committed the entries of their start.
-    pub(crate) async fn start<E: Engine>(members: u64, round_trip: Duration, options: E::Options) -> Self {
-        let (network, clock, delay) = (LocalNetwork::new(), VirtualClock::begin(), round_trip / 2);
-        let ports: Vec<Arc<Mutex<Port>>> = (0..members).map(|_| Arc::default()).collect();
-        // Virtual time would advance while the runtime waits for a thread.
-        let config =
-            NodeConfig::default().apply_on(Some(ApplyOn::Inline)).request_timeout(Duration::from_secs(30));
-        let start = |(id, port): (u64, &Arc<Mutex<Port>>)| {
-            let timer = Box::pin(sleep_until(Instant::now()));
-            Node::builder("ledger", id, 1..=members, Ledger::default())
-                .storage(MemoryLog::new())
-                .transport(Distant { inner: network.transport(id), delay, port: port.clone(), timer })
-                .engine::<E>()
-                .engine_options(options.clone())
-                .config(config.clone())
-                .clock(clock.clone())
-                .start()
-                .unwrap()
-        };
-        let nodes: Vec<_> = (1..).zip(&ports).map(start).collect();
-        nodes[0].propose(number(0)).await.unwrap();
-        sleep(Duration::from_secs(5)).await;
-        Self { nodes, ports, delay }
-    }
+/// Starts a cluster on a [`DistantNetwork`], and waits until the nodes have committed the entries of their start.
+pub(crate) async fn distant_cluster<E: Engine>(
+    members: u64,
+    round_trip: Duration,
+    options: E::Options,
+) -> (TestCluster<Ledger>, DistantNetwork) {
+    let ports = (0..members).map(|_| Arc::default()).collect();
+    let network = DistantNetwork { local: LocalNetwork::new(), ports, delay: round_trip / 2 };
+    // Virtual time would advance while the runtime waits for a thread.
+    let config =
+        NodeConfig::default().apply_on(Some(ApplyOn::Inline)).request_timeout(Duration::from_secs(30));
+    let shared = network.clone();
+    let setup = ledgers::<E>(1..=members).config(config).transports(move |id| shared.transport(id));
+    let clock = VirtualClock::begin();
+    let cluster = setup
+        .start_with(move |setup, id| {
+            setup.builder(id, Ledger::default()).engine_options(options.clone()).clock(clock.clone())
+        })
+        .unwrap();
+    cluster.node(1).propose(number(0)).await.unwrap();
+    sleep(Duration::from_secs(5)).await;
+    (cluster, network)
+}
 
-    /// Returns the leader and a follower. Without a leader, returns 2 different members.
-    pub(crate) fn leader_and_follower(&self) -> (&Node<Ledger>, &Node<Ledger>) {
-        let leader = self.nodes[0].status().leader.map_or(0, |leader| leader.0 as usize - 1);
-        (&self.nodes[leader], &self.nodes[(leader + 1) % self.nodes.len()])
+impl DistantNetwork {
+    fn transport(&self, id: u64) -> Distant<LocalTransport> {
+        let timer = Box::pin(sleep_until(Instant::now()));
+        let port = self.ports[id as usize - 1].clone();
+        Distant { inner: self.local.transport(id), delay: self.delay, port, timer }
     }
 
     fn port(&self, node: NodeId) -> std::sync::MutexGuard<'_, Port> {

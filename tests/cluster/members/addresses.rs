@@ -1,17 +1,13 @@
 //! Validation of the member addresses in admin requests, over TCP.
 
+use quorate::NodeId;
 use quorate::admin::Membership;
 use quorate::engine::Engine;
-use quorate::local::MemoryLog;
-use quorate::{NodeConfig, NodeId, Tcp};
 
-use crate::harness::ledger::{node_of, number, refusal};
+use crate::harness::ledger::{Ledger, ledgers, number, refusal};
 
 pub(crate) async fn admin_request_with_invalid_address_is_refused<E: Engine>() {
-    let no_peers: [(u64, String); 0] = [];
-    let listener = Tcp::listen("127.0.0.1:0").await.unwrap();
-    let node =
-        node_of::<E>(&[1], 1, MemoryLog::new(), listener.with_peers(1, no_peers), &NodeConfig::default());
+    let node = ledgers::<E>([1]).on_tcp().start_node(1, Ledger::default());
     node.propose(number(1)).await.unwrap();
     let membership_with = |address: &str| {
         let members = Membership::new([NodeId(1)], [], [NodeId(2)]).unwrap();

@@ -7,58 +7,15 @@ use std::time::Duration;
 
 use quorate::admin::Membership;
 use quorate::engine::Engine;
-use quorate::local::{LocalNetwork, MemoryLog};
+use quorate::local::MemoryLog;
 use quorate::runtime::Role;
 use quorate::{Error, Node, NodeConfig, NodeId, Status};
 use testkit::protocol::voters;
+use tests::engines::{Needs, can_take};
+use tests::wait::eventually;
 use tokio::task::JoinHandle;
 
-use crate::harness::ledger::{Ledger, led_by_node_1, number, refusal, single_node};
-use tests::engines::{Needs, can_take};
-use tests::nodes::local_node;
-
-/// Nodes with in-memory logs, by ID.
-struct Members {
-    network: LocalNetwork,
-    nodes: BTreeMap<u64, Node<Ledger>>,
-}
-
-impl Members {
-    fn bootstrap<E: Engine>(ids: &[u64]) -> Self {
-        let mut members = Self { network: LocalNetwork::new(), nodes: BTreeMap::new() };
-        ids.iter().for_each(|id| members.start::<E>(*id, ids, false));
-        members
-    }
-
-    /// Starts 3 members, and returns them with the leader's ID.
-    async fn led<E: Engine>() -> (Self, u64) {
-        let members = Self::bootstrap::<E>(&[1, 2, 3]);
-        let leader = members.node(1).wait_for_leader().await.unwrap().0;
-        (members, leader)
-    }
-
-    /// Starts a node that waits to be added.
-    fn join<E: Engine>(&mut self, id: u64) {
-        self.start::<E>(id, &[id], true);
-    }
-
-    fn start<E: Engine>(&mut self, id: u64, initial_members: &[u64], joins: bool) {
-        let builder =
-            local_node(&self.network, "ledger", id, initial_members, Ledger::default()).engine::<E>();
-        let builder = if joins { builder.join() } else { builder };
-        self.nodes.insert(id, builder.start().unwrap());
-    }
-
-    fn node(&self, id: u64) -> Node<Ledger> {
-        self.nodes[&id].clone()
-    }
-
-    async fn stop(&mut self, id: u64) {
-        if let Some(node) = self.nodes.remove(&id) {
-            node.shutdown().await;
-        }
-    }
-}
+use crate::harness::ledger::{Ledger, led_by_node_1, ledgers, number, refusal, single_node};
 
 /// A background task that writes consecutive numbers, round-robin on a set of nodes.
 struct Load {
@@ -112,8 +69,7 @@ impl Load {
     /// Waits until 10 more writes are acknowledged.
     async fn wait_for_progress(&self) {
         let before = self.written.load(Ordering::Relaxed);
-        let progress = tests::wait_while(|| self.written.load(Ordering::Relaxed) < before + 10);
-        tokio::time::timeout(Duration::from_secs(60), progress).await.expect("writes resume");
+        eventually("writes resume", async || self.written.load(Ordering::Relaxed) >= before + 10).await;
     }
 
     /// Stops the writes, and returns the acknowledged numbers.
@@ -138,49 +94,46 @@ async fn assert_contains_once(node: &Node<Ledger>, acknowledged: &[u64]) {
 }
 
 pub(crate) async fn cluster_under_load_grows_to_five_and_shrinks_back<E: Engine>() {
-    let mut members = Members::bootstrap::<E>(&[1]);
-    (2..=5).for_each(|id| members.join::<E>(id));
-    let load = Load::on(vec![members.node(1)]);
+    let mut cluster = ledgers::<E>([1]).start(Ledger::default);
+    (2..=5).for_each(|id| cluster.start(id));
+    let load = Load::on(vec![cluster.node(1).clone()]);
     load.wait_for_progress().await;
     for (receiver, ids) in [(1, &[1, 2, 3][..]), (3, &[1, 2, 3, 4, 5]), (5, &[1, 3, 5]), (3, &[1])] {
-        members.node(receiver).change_membership(voters(ids.to_vec())).await.unwrap();
-        let now = members.node(1).members().await.unwrap();
+        cluster.node(receiver).change_membership(voters(ids.to_vec())).await.unwrap();
+        let now = cluster.node(1).members().await.unwrap();
         assert_eq!(now.voters(), voters(ids.to_vec()).voters());
         load.wait_for_progress().await;
     }
     let acknowledged = load.end().await;
-    assert_contains_once(&members.node(1), &acknowledged).await;
+    assert_contains_once(cluster.node(1), &acknowledged).await;
 }
 
 /// Writes resume after each replacement. `tests/replica/forwarded.rs` bounds the interruption in virtual time.
 pub(crate) async fn replacing_all_members_under_load_loses_no_write<E: Engine>() {
-    let mut members = Members::bootstrap::<E>(&[1, 2, 3]);
-    let load = Load::on(vec![members.node(1), members.node(2), members.node(3)]);
+    let mut cluster = ledgers::<E>(1..=3).start(Ledger::default);
+    let load = Load::on(cluster.nodes().to_vec());
     load.wait_for_progress().await;
     for (old, new) in [(1, 4), (2, 5), (3, 6)] {
-        members.join::<E>(new);
-        let receiver = members.node(new - 1);
-        receiver.add_learner(new, "").await.unwrap();
-        receiver.promote(new).await.unwrap();
-        load.move_to((old + 1..=new).map(|id| members.node(id)).collect());
-        receiver.remove(old).await.unwrap();
+        cluster.add_voter(new, new - 1).await;
+        load.move_to((old + 1..=new).map(|id| cluster.node(id).clone()).collect());
+        cluster.node(new - 1).remove(old).await.unwrap();
         load.wait_for_progress().await;
-        members.stop(old).await;
+        cluster.stop(old).await;
         load.wait_for_progress().await;
     }
     let acknowledged = load.end().await;
-    let now = members.node(5).members().await.unwrap();
+    let now = cluster.node(5).members().await.unwrap();
     assert_eq!(now.voters(), voters([4, 5, 6]).voters());
-    assert_contains_once(&members.node(6), &acknowledged).await;
+    assert_contains_once(cluster.node(6), &acknowledged).await;
 }
 
 pub(crate) async fn removed_node_causes_no_election<E: Engine>() {
-    let (members, leader) = Members::led::<E>().await;
-    let removed = leader % 3 + 1;
-    let remaining = members.node(leader);
+    let cluster = ledgers::<E>(1..=3).start(Ledger::default);
+    let [leader, removed] = cluster.roles().await;
+    let remaining = cluster.node(leader);
     remaining.propose(number(1)).await.unwrap();
-    members.node(removed).remove(removed).await.unwrap();
-    let mut status = members.node(removed).watch();
+    cluster.node(removed).remove(removed).await.unwrap();
+    let mut status = cluster.node(removed).watch();
     let is_removed = |status: &Status| status.role == Role::Learner && status.membership.voters().len() == 2;
     status.wait_for(is_removed).await.unwrap();
     let generation = remaining.status().generation;
@@ -190,20 +143,20 @@ pub(crate) async fn removed_node_causes_no_election<E: Engine>() {
 }
 
 pub(crate) async fn removed_leader_transfers_leadership<E: Engine>() {
-    let (members, leader) = Members::led::<E>().await;
-    let remaining: Vec<u64> = [1, 2, 3].into_iter().filter(|id| *id != leader).collect();
-    members.node(remaining[0]).propose(number(1)).await.unwrap();
-    members.node(leader).remove(leader).await.unwrap();
-    members.node(remaining[0]).propose(number(2)).await.unwrap();
-    let next = members.node(remaining[0]).wait_for_leader().await.unwrap().0;
+    let cluster = ledgers::<E>(1..=3).start(Ledger::default);
+    let [leader, remaining @ ..] = cluster.roles::<3>().await;
+    cluster.node(remaining[0]).propose(number(1)).await.unwrap();
+    cluster.node(leader).remove(leader).await.unwrap();
+    cluster.node(remaining[0]).propose(number(2)).await.unwrap();
+    let next = cluster.node(remaining[0]).wait_for_leader().await.unwrap().0;
     assert!(remaining.contains(&next), "{next}");
-    let now = members.node(remaining[1]).members().await.unwrap();
+    let now = cluster.node(remaining[1]).members().await.unwrap();
     assert_eq!(now.voters(), voters(remaining).voters());
 }
 
 pub(crate) async fn invalid_change_is_refused_without_effect<E: Engine>() {
-    let members = Members::bootstrap::<E>(&[1, 2, 3]);
-    let node = members.node(2);
+    let cluster = ledgers::<E>(1..=3).start(Ledger::default);
+    let node = cluster.node(2);
     node.propose(number(1)).await.unwrap();
     assert!(refusal(node.promote(9).await).contains("no member"));
     assert!(refusal(node.remove(9).await).contains("no member"));
@@ -218,8 +171,9 @@ pub(crate) async fn invalid_change_is_refused_without_effect<E: Engine>() {
 /// A node loses its disk and restarts with the same ID. The node is refused, reports the refusal, and causes no election.
 /// Then it is removed and added again while it runs.
 pub(crate) async fn wiped_node_is_refused_and_rejoins_as_learner<E: Engine>() {
-    let (mut members, leader) = Members::led::<E>().await;
-    let (wiped, remaining) = (leader % 3 + 1, members.node(leader));
+    let mut cluster = ledgers::<E>(1..=3).start(Ledger::default);
+    let [leader, wiped, other] = cluster.roles().await;
+    let remaining = cluster.node(leader).clone();
     remaining.propose(number(1)).await.unwrap();
     let known = remaining
         .members()
@@ -227,9 +181,9 @@ pub(crate) async fn wiped_node_is_refused_and_rejoins_as_learner<E: Engine>() {
         .unwrap()
         .store(NodeId(wiped))
         .expect("initial members are known by their stores");
-    members.stop(wiped).await;
-    members.start::<E>(wiped, &[1, 2, 3], false);
-    let mut status = members.node(wiped).watch();
+    cluster.stop(wiped).await;
+    cluster.start(wiped);
+    let mut status = cluster.node(wiped).watch();
     let refused = |status: &Status| !status.refused_stores.is_empty();
     let refused = status.wait_for(refused).await.unwrap().clone();
     let refusal = refused.refused_stores[0];
@@ -249,18 +203,17 @@ pub(crate) async fn wiped_node_is_refused_and_rejoins_as_learner<E: Engine>() {
     let again = remaining.members().await.unwrap().store(NodeId(wiped));
     assert_eq!(again, Some(refusal.found), "the membership records the store of a voter");
     // With another node stopped, the quorum needs the node that was added again.
-    let other = leader % 3 + 2;
-    members.stop(if other > 3 { 1 } else { other }).await;
-    members.node(wiped).propose(number(3)).await.unwrap();
-    assert_contains_once(&members.node(wiped), &[1, 2, 3]).await;
-    assert_eq!(members.node(wiped).status().refused_stores, []);
+    cluster.stop(other).await;
+    cluster.node(wiped).propose(number(3)).await.unwrap();
+    assert_contains_once(cluster.node(wiped), &[1, 2, 3]).await;
+    assert_eq!(cluster.node(wiped).status().refused_stores, []);
 }
 
 /// A node learns of its removal from its own log or, if it was unreachable, from another member. Its requests then fail with that cause.
 pub(crate) async fn removed_node_reports_removal<E: Engine>() {
     assert_removed_member_fails_requests_at_once::<E>().await;
-    let (mut members, leader) = Members::led::<E>().await;
-    let (removed_node, remaining) = (members.node(leader % 3 + 1), members.node(leader));
+    let cluster = ledgers::<E>(1..=3).start(Ledger::default);
+    let [remaining, removed_node] = cluster.roles().await.map(|id| cluster.node(id));
     let wait_for_removal = async |by_others: Option<bool>| {
         let mut status = removed_node.watch();
         let knows_removal = |status: &Status| {
@@ -280,20 +233,20 @@ pub(crate) async fn removed_node_reports_removal<E: Engine>() {
     while removed_node.propose(number(2)).await.is_err() {}
     removed_node.watch().wait_for(|status| status.removed.is_none()).await.unwrap();
     // The node is isolated during its second removal.
-    members.network.isolate(removed_node.id());
+    cluster.network.isolate(removed_node.id());
     remaining.force_remove(removed_node.id()).await.unwrap();
     // After a timeout the leader stops replicating to a removed member that is unreachable.
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(removed_node.status().removed, None, "the isolated node cannot know of its removal");
-    members.network.heal();
+    cluster.network.heal();
     // Another member reports the removal. With Multi-Paxos any member sends chosen entries, so the log entry may arrive first.
     wait_for_removal((E::NAME.0 != "multi-paxos").then_some(true)).await;
-    members.stop(leader).await;
+    remaining.shutdown().await;
 }
 
 pub(crate) async fn request_without_engine_capability_is_refused<E: Engine>() {
-    let members = Members::bootstrap::<E>(&[1]);
-    let node = members.node(1);
+    let cluster = ledgers::<E>([1]).start(Ledger::default);
+    let node = cluster.node(1);
     node.propose(number(1)).await.unwrap();
     if !E::CAPABILITIES.membership_change {
         assert!(refusal(node.add_learner(2, "").await).contains("does not support"));
@@ -306,15 +259,15 @@ pub(crate) async fn request_without_engine_capability_is_refused<E: Engine>() {
 /// The leader fails before it completes a change. The request at a follower ends with an unknown outcome, long before the timeout of
 /// membership changes (15 min; a test times out after 3 min).
 pub(crate) async fn change_after_leader_loss_ends_with_unknown_outcome<E: Engine>() {
-    let (members, leader) = Members::led::<E>().await;
-    let follower = members.node(leader % 3 + 1);
+    let cluster = ledgers::<E>(1..=3).start(Ledger::default);
+    let [leader, follower] = cluster.roles().await.map(|id| cluster.node(id));
     follower.add_learner(4, "").await.unwrap(); // node 4 does not run, so it never catches up
     let change = tokio::spawn({
         let follower = follower.clone();
         async move { follower.promote(4).await }
     });
     tokio::time::sleep(Duration::from_millis(300)).await; // let the request reach the leader
-    members.network.isolate(leader);
+    cluster.network.isolate(leader.id());
     let begun = tokio::time::Instant::now();
     let ended = change.await.unwrap();
     println!("the change ended {} ms after the leader was isolated", begun.elapsed().as_millis());

@@ -7,17 +7,16 @@ use std::time::Duration;
 
 use quorate::config::{ApplyOn, FileLogConfig};
 use quorate::engine::Engine;
-use quorate::local::LocalNetwork;
-use quorate::{FileLog, Node, NodeConfig};
+use quorate::{FileLog, NodeConfig};
 use storage_file::simulated::SimulatedDisk;
-
 use testkit::Random;
+use tests::virtual_clock::{NEVER, VirtualClock};
+use tests::watched::Watched;
+use tests::{ClusterSetup, TestCluster};
 use tokio::time::{sleep, timeout};
 
 use super::awaited::{Awaited, await_apply_threads};
 use super::values::{Choose, ENDS, assert_none, drawn, ends, names, seeds};
-use tests::virtual_clock::{NEVER, VirtualClock};
-use tests::watched::Watched;
 
 const INITIAL_MEMBERS: u64 = 3;
 const WRITES: u64 = 30;
@@ -30,12 +29,10 @@ const CHANGES_MAX: usize = 20;
 /// The segment size. It is small because the log zero-fills the next segment.
 const SEGMENT_BYTES: u64 = 16 << 10;
 
-struct Cluster<'a, E: Engine> {
+/// A cluster under test, with the counts of its work.
+struct Trial<'a> {
     options: &'a NodeConfig,
-    engine: &'a E::Options,
-    network: LocalNetwork,
-    clock: VirtualClock,
-    nodes: Vec<Node<Awaited>>,
+    cluster: TestCluster<Awaited>,
     /// The disk that holds the logs of all members, and counts their syncs.
     disk: SimulatedDisk,
     /// The number of log writes of all members.
@@ -44,53 +41,42 @@ struct Cluster<'a, E: Engine> {
     written: u64,
 }
 
-impl<'a, E: Engine> Cluster<'a, E> {
-    fn bootstrap(options: &'a NodeConfig, engine: &'a E::Options) -> Result<Self, String> {
-        let mut cluster = Self {
-            options,
-            engine,
-            network: LocalNetwork::new(),
-            clock: VirtualClock::begin(),
-            nodes: Vec::new(),
-            disk: SimulatedDisk::new(0),
-            writes: Arc::default(),
-            frames: Arc::default(),
-            written: 0,
-        };
-        (1..=INITIAL_MEMBERS).try_for_each(|id| cluster.start(id))?;
-        Ok(cluster)
-    }
-
-    /// Starts node `id`. A node that is not an initial member waits to be added.
-    fn start(&mut self, id: u64) -> Result<(), String> {
-        let (writes, frames) = (self.writes.clone(), self.frames.clone());
-        let count_write = move |_: &_| {
-            writes.fetch_add(1, Relaxed);
-            Ok(())
-        };
-        let count_frame = move |_, _: &_| {
-            frames.fetch_add(1, Relaxed);
-        };
-        // Virtual time would not wait for the log's threads.
-        let config = FileLogConfig::default().inline(true).segment_bytes(SEGMENT_BYTES);
-        let log = FileLog::open_in_with_config(self.disk.folder(id.to_string()), config).expect("a new log");
-        let builder = Node::builder("options", id, 1..=INITIAL_MEMBERS, Awaited::new())
-            .storage(Watched(log, count_write))
-            .transport(Watched(self.network.transport(id), count_frame))
-            .clock(self.clock.clone())
-            .engine::<E>()
-            .engine_options(self.engine.clone())
-            .config(self.options.clone().apply_on(Some(ApplyOn::Inline)).seed(Some(id)));
-        let node = if id > INITIAL_MEMBERS { builder.join().start() } else { builder.start() };
-        self.nodes.push(node.map_err(|error| format!("the node does not start: {error}"))?);
-        Ok(())
+impl<'a> Trial<'a> {
+    fn bootstrap<E: Engine>(options: &'a NodeConfig, engine: E::Options) -> Result<Self, String> {
+        let disk = SimulatedDisk::new(0);
+        let [writes, frames] = [(); 2].map(|()| Arc::new(AtomicU64::new(0)));
+        let shared = (disk.clone(), writes.clone(), frames.clone());
+        let clock = VirtualClock::begin();
+        let setup = ClusterSetup::<E>::new("options", 1..=INITIAL_MEMBERS).config(options.clone());
+        let cluster = setup.start_with(move |setup, id| {
+            let (disk, writes, frames) = shared.clone();
+            let count_write = move |_: &_| {
+                writes.fetch_add(1, Relaxed);
+                Ok(())
+            };
+            let count_frame = move |_, _: &_| {
+                frames.fetch_add(1, Relaxed);
+            };
+            // Virtual time would not wait for the log's threads.
+            let config = FileLogConfig::default().inline(true).segment_bytes(SEGMENT_BYTES);
+            let log = FileLog::open_in_with_config(disk.folder(id.to_string()), config).expect("a new log");
+            setup
+                .builder_on(id, Awaited::new(), Watched(log, count_write))
+                .transport(Watched(setup.network.transport(id), count_frame))
+                .clock(clock.clone())
+                .engine_options(engine.clone())
+                .config(setup.config.clone().apply_on(Some(ApplyOn::Inline)).seed(Some(id)))
+        });
+        let cluster = cluster.map_err(|error| format!("the node does not start: {error}"))?;
+        Ok(Self { options, cluster, disk, writes, frames, written: 0 })
     }
 
     /// Proposes `writes` commands round-robin, and checks the responses.
     async fn write(&mut self, writes: u64) -> Result<(), String> {
         for _ in 0..writes {
             self.written += 1;
-            let node = &self.nodes[self.written as usize % self.nodes.len()];
+            let nodes = self.cluster.nodes();
+            let node = &nodes[self.written as usize % nodes.len()];
             let answered = tokio::select! {
                 answered = timeout(NEVER / 2, node.propose(1)) => answered.map_err(|_| "a write times out")?,
                 never = await_apply_threads(node, self.options.request_deadline / 4) => match never {},
@@ -106,8 +92,8 @@ impl<'a, E: Engine> Cluster<'a, E> {
     /// Adds a node and removes node 1. Retries each failed step, as an operator would.
     async fn replace_one(&mut self) -> Result<(), String> {
         let (new, old) = (INITIAL_MEMBERS + 1, 1);
-        self.start(new)?;
-        let node = &self.nodes[1];
+        self.cluster.start(new);
+        let node = self.cluster.node(2);
         for step in ["add_learner", "promote", "remove"] {
             let mut error_text = String::new();
             for _ in 0..CHANGES_MAX {
@@ -131,7 +117,7 @@ impl<'a, E: Engine> Cluster<'a, E> {
                 return Err(format!("{step} fails: {error_text}"));
             }
         }
-        self.nodes.remove(0).shutdown().await;
+        self.cluster.stop(old).await;
         Ok(())
     }
 
@@ -166,7 +152,7 @@ impl<'a, E: Engine> Cluster<'a, E> {
                 "{writes} writes, {syncs} syncs and {frames} frames within {idle_time:?} without requests"
             ));
         }
-        match self.nodes.iter().find_map(|node| node.status().stopped.clone()) {
+        match self.cluster.nodes().iter().find_map(|node| node.status().stopped.clone()) {
             Some(cause) => Err(format!("a node has stopped: {cause}")),
             None => Ok(()),
         }
@@ -175,13 +161,13 @@ impl<'a, E: Engine> Cluster<'a, E> {
 
 /// Checks that a cluster with these options serves writes and membership changes, and is idle afterwards. Returns the first failure.
 async fn check_cluster<E: Engine>(options: &NodeConfig, engine: &E::Options) -> Result<(), String> {
-    let mut cluster = Cluster::<E>::bootstrap(options, engine)?;
-    cluster.write(WRITES).await?;
-    cluster.check_idle().await?;
+    let mut trial = Trial::bootstrap::<E>(options, engine.clone())?;
+    trial.write(WRITES).await?;
+    trial.check_idle().await?;
     if E::CAPABILITIES.membership_change {
-        cluster.replace_one().await?;
-        cluster.write(WRITES).await?;
-        cluster.check_idle().await?;
+        trial.replace_one().await?;
+        trial.write(WRITES).await?;
+        trial.check_idle().await?;
     }
     Ok(())
 }
@@ -265,6 +251,6 @@ pub(crate) fn cluster_with_random_valid_options_works<E: Engine>() {
 /// Returns the error with which a node refuses to start with these options.
 #[cfg(all(feature = "raft", feature = "multi-paxos"))]
 pub(crate) fn refusal<E: Engine>(options: NodeConfig, engine: E::Options) -> String {
-    let node = tests::nodes::lone_node("options", Awaited::new()).engine::<E>().engine_options(engine);
+    let node = tests::lone_node("options", Awaited::new()).engine::<E>().engine_options(engine);
     node.config(options).start().map_or_else(|error| error.to_string(), |_| "the node starts".to_owned())
 }

@@ -10,9 +10,10 @@ use quorate::config::{ClientConfig, ClientListenerConfig, FileLogConfig, TcpConf
 use quorate::engine::Engine;
 use quorate::transport::Peers;
 use quorate::{
-    ApplyContext, Client, FileLog, Node, NodeConfig, Queryable, StateMachine, Tcp, snapshot_with_serde,
+    ApplyContext, Client, FileLog, Node, NodeConfig, Queryable, StateMachine, snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};
+use tests::{ClusterSetup, TcpNetwork};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -92,20 +93,18 @@ const HEARTBEAT: Duration = Duration::from_millis(200);
 
 /// Checks that a cluster serves a client and is idle afterwards. A node may instead refuse to start because of the frame size.
 async fn check_cluster<E: Engine>(configs: &Configs) -> Result<(), String> {
-    let listeners = try_join_all((0..MEMBERS).map(|_| Tcp::listen("127.0.0.1:0"))).await.expect("free ports");
+    let network = TcpNetwork::new(1..=MEMBERS);
     let mut io_counter = IoCounter::new();
-    let peers: Peers = (1_u64..)
-        .zip(&listeners)
-        .map(|(id, listener)| (id, io_counter.relay(listener.local_addr())))
-        .collect();
+    let peers: Peers = (1..=MEMBERS).map(|id| (id, io_counter.relay(network.address(id)))).collect();
+    let setup =
+        ClusterSetup::<E>::new("options", 1..=MEMBERS).config(NodeConfig::default().heartbeat(HEARTBEAT));
     let mut nodes = Vec::new();
-    for (id, listener) in (1_u64..).zip(listeners) {
+    for id in 1..=MEMBERS {
         let log = FileLog::open_in_with_config(io_counter.directory(&id.to_string()), configs.log);
-        let builder = Node::builder("options", id, 1..=MEMBERS, ByteCounter::default())
-            .storage(log.map_err(|error| format!("the log does not open: {error}"))?)
-            .transport(io_counter.transport(listener.with_peers(id, &peers).with_config(configs.tcp.clone())))
-            .engine::<E>()
-            .config(NodeConfig::default().heartbeat(HEARTBEAT));
+        let log = log.map_err(|error| format!("the log does not open: {error}"))?;
+        let transport = network.listen(id).with_peers(id, &peers).with_config(configs.tcp.clone());
+        let builder =
+            setup.builder_on(id, ByteCounter::default(), log).transport(io_counter.transport(transport));
         nodes.push(match builder.start() {
             Ok(node) => node,
             Err(error) if error.to_string().contains("frame") => return Ok(()),

@@ -8,18 +8,19 @@ use bytes::Bytes;
 use quorate::admin::NewCluster;
 use quorate::backup::{BackupError, BackupInfo, restore_backup};
 use quorate::engine::Engine;
-use quorate::local::{LocalNetwork, MemoryLog};
+use quorate::local::MemoryLog;
 use quorate::machine::{Failure, LogTime, Payload, SerdeSnapshot};
 use quorate::runtime::SessionAnswer;
 use quorate::storage::{LogStorage, SessionOp, StorageError};
 use quorate::{ApplyContext, Error, FileLog, NodeConfig, NodeId, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
+use tests::wait::eventually;
+use tests::watched::Watched;
+use tests::{ClusterSetup, stop};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-use crate::harness::ledger::{Ledger, in_memory, member, number, on_network};
-use tests::nodes::local_node;
-use tests::{stop, watched::Watched};
+use crate::harness::ledger::{Ledger, in_memory, ledgers, number};
 
 const NEW: &str = "ledger-anew";
 
@@ -47,16 +48,14 @@ async fn backup_of<E: Engine>(numbers: impl IntoIterator<Item = u64>) -> Vec<u8>
 
 /// Restores `backup` on 3 members with engine `E`, and retries a session command there. Returns the restored state.
 async fn restored_on<E: Engine>(backup: &[u8], retried: (SessionOp, Bytes)) -> Vec<u64> {
-    let (network, dir) = (LocalNetwork::new(), tempfile::tempdir().unwrap());
-    let log = |id: u64| FileLog::open(dir.path().join(id.to_string())).unwrap();
+    let setup = ClusterSetup::<E>::new(NEW, 1..=3).on_files();
     for id in [1, 2, 3] {
-        let (from, to) = (Cursor::new(backup.to_vec()), (NodeId(id), log(id)));
+        let (from, to) = (Cursor::new(backup.to_vec()), (NodeId(id), setup.log(id)));
         let new = new_cluster(&[1, 2, 3]);
         let machine = restore_backup::<E, _>("ledger", from, &new, to, Ledger::default()).await.unwrap();
         assert!(!machine.0.is_empty());
     }
-    let node = |id| local_node(&network, NEW, id, &[1, 2, 3], Ledger::default()).storage(log(id));
-    let nodes = [1, 2, 3].map(|id| node(id).engine::<E>().start().unwrap());
+    let nodes: [_; 3] = setup.start(Ledger::default).into_nodes();
     let restored_state = nodes[0].read(|ledger| ledger.0.clone()).await.unwrap();
     // A client that missed the response to its last command retries the command.
     let (op, command) = retried;
@@ -118,10 +117,8 @@ pub(crate) async fn backup_under_load_restores_completely_on_any_engine<E: Engin
 }
 
 pub(crate) async fn slow_backup_survives_newer_snapshot_and_shutdown<E: Engine>() {
-    let dir = tempfile::tempdir().unwrap();
-    let network = LocalNetwork::new();
-    let log = |id: u64| FileLog::open(dir.path().join(id.to_string())).unwrap();
-    let nodes = [1, 2, 3].map(|id| member::<E, _>(&network, id, log(id), &NodeConfig::default()));
+    let setup = ledgers::<E>(1..=3).on_files();
+    let nodes: [_; 3] = setup.start(Ledger::default).into_nodes();
     let many: Vec<u64> = (0..250_000).map(|count| u64::MAX - count).collect();
     for part in many.chunks(20_000) {
         let batch: Vec<_> = part.iter().copied().map(number).collect();
@@ -141,7 +138,7 @@ pub(crate) async fn slow_backup_survives_newer_snapshot_and_shutdown<E: Engine>(
         backup.resize(3 << 19, 0);
         reader.read_exact(&mut backup[1000..]).await.unwrap();
         nodes[0].shutdown().await;
-        log(1); // the directory is unlocked
+        setup.log(1); // the directory is unlocked
         reader.read_to_end(&mut backup).await.unwrap();
         backup
     };
@@ -156,9 +153,8 @@ pub(crate) async fn slow_backup_survives_newer_snapshot_and_shutdown<E: Engine>(
 }
 
 pub(crate) async fn local_backup_without_leader_succeeds<E: Engine>() {
-    let network = LocalNetwork::new();
     let config = NodeConfig::default().request_deadline(Duration::from_secs(2));
-    let nodes = on_network::<E>(&network, &config);
+    let nodes = in_memory::<E>(&config);
     for count in 0..20 {
         while nodes[0].propose(number(count)).await.is_err() {}
     }
@@ -182,12 +178,11 @@ pub(crate) async fn restore_cancelled_leaves_log_empty<E: Engine>() {
     let restoring = restore_backup::<E, _>("ledger", stalled, &new, to, Ledger::default());
     timeout(Duration::from_millis(300), restoring).await.err().expect("the last byte does not come");
     // The directory is unlocked shortly afterwards, although the connection is still open.
-    let log = loop {
-        match FileLog::open(dir.path()) {
-            Err(StorageError::Locked { .. }) => tokio::time::sleep(Duration::from_millis(10)).await,
-            opened => break opened.unwrap(),
-        }
+    let unlocked = async || match FileLog::open(dir.path()) {
+        Err(StorageError::Locked { .. }) => None,
+        opened => Some(opened.unwrap()),
     };
+    let log = eventually("the directory is unlocked", unlocked).await;
     assert_eq!(restore::<E>(&backup, log).await.unwrap().0, [0]);
 }
 

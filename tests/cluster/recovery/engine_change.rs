@@ -1,21 +1,19 @@
 //! Migration of a cluster's data from one engine to another, and back.
 
-use std::path::Path;
-
 use quorate::admin::change_engine;
 use quorate::engine::{AutoEngine, DefaultEngine, Engine};
-use quorate::local::LocalNetwork;
 use quorate::machine::Index;
-use quorate::{FileLog, MultiPaxos, Node, NodeConfig, Raft};
+use quorate::{FileLog, MultiPaxos, Node, Raft};
+use tests::{ClusterSetup, stop};
 
-use crate::harness::ledger::{Ledger, member, number};
-use tests::nodes::local_node;
-use tests::stop;
+use crate::harness::ledger::{Ledger, ledgers, number};
 
-fn start<E: Engine>(dir: &Path) -> [Node<Ledger>; 3] {
-    let network = LocalNetwork::new();
-    let log = |id: u64| FileLog::open(dir.join(id.to_string())).unwrap();
-    [1, 2, 3].map(|id| member::<E, _>(&network, id, log(id), &NodeConfig::default()))
+fn on_files<E>() -> ClusterSetup<E, FileLog> {
+    ledgers(1..=3).on_files()
+}
+
+fn start<E: Engine>(setup: &ClusterSetup<E, FileLog>) -> [Node<Ledger>; 3] {
+    setup.start(Ledger::default).into_nodes()
 }
 
 /// Writes `numbers`, takes a snapshot on node 1, and stops all nodes. Returns the index of the last write.
@@ -30,12 +28,15 @@ async fn write_and_stop(nodes: [Node<Ledger>; 3], numbers: std::ops::Range<u64>)
     last
 }
 
-async fn migrate_all<Old: Engine, New: Engine>(from: &Path, to: &Path) -> Index {
+async fn migrate_all<Old: Engine, New: Engine>(
+    from: &ClusterSetup<Old, FileLog>,
+    to: &ClusterSetup<New, FileLog>,
+) -> Index {
     let mut covered = Index::ZERO;
     for member in 1..=3_u64 {
-        let old = FileLog::open(from.join("1")).unwrap();
-        let new = FileLog::open(to.join(member.to_string())).unwrap();
-        let moved = change_engine::<Old, New>("ledger", (1.into(), old), (member.into(), new)).await;
+        let moved =
+            change_engine::<Old, New>("ledger", (1.into(), from.log(1)), (member.into(), to.log(member)))
+                .await;
         covered = moved.unwrap();
     }
     covered
@@ -50,40 +51,36 @@ async fn assert_all_contain(nodes: &[Node<Ledger>; 3], upto: u64) {
 
 #[tokio::test]
 async fn change_engine_to_multi_paxos_and_back_keeps_data() {
-    let [raft, paxos, again] = [(); 3].map(|()| tempfile::tempdir().unwrap());
-    let written = write_and_stop(start::<Raft>(raft.path()), 0..40).await;
-    let covered = migrate_all::<Raft, MultiPaxos>(raft.path(), paxos.path()).await;
+    let [raft, again] = [(); 2].map(|()| on_files::<Raft>());
+    let paxos = on_files::<MultiPaxos>();
+    let written = write_and_stop(start(&raft), 0..40).await;
+    let covered = migrate_all(&raft, &paxos).await;
     assert!(covered >= written);
 
-    let nodes = start::<MultiPaxos>(paxos.path());
+    let nodes = start(&paxos);
     assert_all_contain(&nodes, 40).await;
     let later = write_and_stop(nodes, 40..80).await;
     assert!(later > covered, "indexes continue");
     // The migrated data survives a restart.
-    let nodes = start::<MultiPaxos>(paxos.path());
+    let nodes = start(&paxos);
     assert_all_contain(&nodes, 80).await;
     write_and_stop(nodes, 80..81).await;
-    migrate_all::<MultiPaxos, Raft>(paxos.path(), again.path()).await;
+    migrate_all(&paxos, &again).await;
 
-    let nodes = start::<Raft>(again.path());
+    let nodes = start(&again);
     assert_all_contain(&nodes, 81).await;
     write_and_stop(nodes, 81..100).await;
-    let nodes = start::<Raft>(again.path());
+    let nodes = start(&again);
     assert_all_contain(&nodes, 100).await;
 }
 
 #[tokio::test]
 async fn auto_engine_on_existing_log_keeps_its_engine() {
     assert_ne!(DefaultEngine::NAME, Raft::NAME, "the test needs another default engine than Raft");
-    let dir = tempfile::tempdir().unwrap();
-    write_and_stop(start::<Raft>(dir.path()), 0..10).await;
-    let network = LocalNetwork::new();
-    let start = |id: u64, directory: &str| {
-        let log = FileLog::open(dir.path().join(directory)).unwrap();
-        local_node(&network, "ledger", id, &[1, 2, 3], Ledger::default())
-            .storage(log)
-            .engine::<AutoEngine>()
-            .start()
+    let setup = on_files::<Raft>();
+    write_and_stop(start(&setup), 0..10).await;
+    let start = |id, directory: &str| {
+        setup.builder_on(id, Ledger::default(), setup.log(directory)).engine::<AutoEngine>().start()
     };
     let nodes = [1, 2, 3].map(|id| start(id, &id.to_string()).unwrap());
     nodes.iter().for_each(|node| assert_eq!(node.status().engine, Raft::NAME));
@@ -94,19 +91,18 @@ async fn auto_engine_on_existing_log_keeps_its_engine() {
 
 #[tokio::test]
 async fn change_engine_on_unsuitable_log_fails_with_reason() {
-    let [raft, paxos] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    write_and_stop(start::<Raft>(raft.path()), 0..3).await;
-    let log = |dir: &Path| FileLog::open(dir.join("1")).unwrap();
+    let raft = on_files::<Raft>();
+    let paxos = on_files::<MultiPaxos>();
+    write_and_stop(start(&raft), 0..3).await;
     let message = |error: quorate::StartError| error.to_string();
-    let new = (1.into(), log(paxos.path()));
-    let wrong = change_engine::<MultiPaxos, Raft>("ledger", (1.into(), log(raft.path())), new).await;
+    let new = (1.into(), paxos.log(1));
+    let wrong = change_engine::<MultiPaxos, Raft>("ledger", (1.into(), raft.log(1)), new).await;
     assert!(message(wrong.unwrap_err()).contains("belongs to engine raft, not multi-paxos"));
-    let empty = tempfile::tempdir().unwrap();
-    let new = (1.into(), log(paxos.path()));
-    let nothing = change_engine::<Raft, MultiPaxos>("ledger", (1.into(), log(empty.path())), new).await;
+    let new = (1.into(), paxos.log(1));
+    let nothing = change_engine::<Raft, MultiPaxos>("ledger", (1.into(), raft.log("empty")), new).await;
     assert!(message(nothing.unwrap_err()).contains("no snapshot"));
     for expected in [true, false] {
-        let (old, new) = ((1.into(), log(raft.path())), (1.into(), log(paxos.path())));
+        let (old, new) = ((1.into(), raft.log(1)), (1.into(), paxos.log(1)));
         let moved = change_engine::<Raft, MultiPaxos>("ledger", old, new).await;
         assert_eq!(moved.is_ok(), expected, "{moved:?}: a log that is not empty is left alone");
     }

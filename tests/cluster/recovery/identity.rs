@@ -1,7 +1,6 @@
 //! Cluster IDs: directories, snapshots and sessions from an earlier cluster of the same name are refused.
 
 use std::io::Cursor;
-use std::path::Path;
 
 use bytes::Bytes;
 use quorate::admin::{NewCluster, UnsafeRecovery};
@@ -11,19 +10,16 @@ use quorate::local::{LocalNetwork, MemoryLog, SharedMemoryLog};
 use quorate::machine::{Payload, SessionId};
 use quorate::runtime::{ClusterId, SessionAnswer};
 use quorate::storage::SessionOp;
-use quorate::{Error, FileLog, Host, Node, NodeConfig, NodeId, StateMachine};
-use tests::nodes::local_node;
-use tests::{stop, wait_while};
+use quorate::{Error, FileLog, Host, Node, NodeConfig, NodeId};
+use tests::nodes::wait_for_warning;
+use tests::wait::eventually;
+use tests::{ClusterSetup, stop};
 
-use crate::harness::ledger::{Ledger, in_memory, number, short_segments};
+use crate::harness::ledger::{Ledger, in_memory, ledgers, number};
 
-fn log(dir: &Path, name: &str) -> FileLog {
-    FileLog::open_with_config(dir.join(name), short_segments()).unwrap()
-}
-
-/// Starts a node of a cluster whose only initial member is node 1.
-fn start<E: Engine>(network: &LocalNetwork, id: u64, log: FileLog) -> Node<Ledger> {
-    local_node(network, "ledger", id, &[1], Ledger::default()).storage(log).engine::<E>().start().unwrap()
+/// Starts node `id` on the log in `directory`.
+fn start<E: Engine>(setup: &ClusterSetup<E, FileLog>, id: u64, directory: &str) -> Node<Ledger> {
+    setup.builder_on(id, Ledger::default(), setup.log(directory)).start().unwrap()
 }
 
 async fn write(node: &Node<Ledger>, numbers: std::ops::Range<u64>) {
@@ -36,13 +32,6 @@ async fn numbers(node: &Node<Ledger>) -> Vec<u64> {
     node.read(|ledger| ledger.0.clone()).await.unwrap()
 }
 
-/// Waits for a status warning that contains `fragment`, and returns the warning.
-pub(crate) async fn warning<S: StateMachine>(node: &Node<S>, fragment: &str) -> String {
-    let find = || node.status().notes.into_iter().find(|note| note.contains(fragment));
-    wait_while(|| find().is_none()).await;
-    find().unwrap()
-}
-
 async fn id_of(node: &Node<Ledger>) -> ClusterId {
     numbers(node).await;
     node.cluster_id().unwrap()
@@ -53,7 +42,7 @@ async fn assert_refused(new: &Node<Ledger>, old: &Node<Ledger>, old_numbers: &[u
     let ids = [new, old].map(|node| node.cluster_id().unwrap().to_string());
     assert_ne!(ids[0], ids[1]);
     for node in [new, old] {
-        let refusal = warning(node, "belongs to another cluster").await;
+        let refusal = wait_for_warning(node, "belongs to another cluster").await;
         assert!(
             ids.iter().all(|id| refusal.contains(id)) && refusal.contains("empty directory"),
             "{refusal}"
@@ -76,24 +65,23 @@ pub(crate) async fn cluster_id_is_equal_on_all_members_and_differs_between_clust
 }
 
 pub(crate) async fn directory_of_an_earlier_cluster_is_refused_with_both_ids<E: Engine>() {
-    let (network, dir) = (LocalNetwork::new(), tempfile::tempdir().unwrap());
-    let [one, two] =
-        [(1, "old-1"), (2, "2")].map(|(id, name)| start::<E>(&network, id, log(dir.path(), name)));
+    let setup = ledgers::<E>([1]).on_files();
+    let [one, two] = [(1, "old-1"), (2, "2")].map(|(id, name)| start(&setup, id, name));
     one.add_learner(2, "").await.unwrap();
     write(&one, 1..4).await;
     let old_id = id_of(&two).await;
     two.take_snapshot().await.unwrap();
     stop([two, one]).await;
 
-    let one = start::<E>(&network, 1, log(dir.path(), "new-1"));
+    let one = start(&setup, 1, "new-1");
     write(&one, 101..113).await;
-    let two = start::<E>(&network, 2, log(dir.path(), "2"));
+    let two = start(&setup, 2, "2");
     assert_eq!(two.cluster_id(), Some(old_id), "the ID is known from the start");
     one.add_learner(2, "").await.unwrap();
     assert_refused(&one, &two, &[1, 2, 3]).await;
 
     two.shutdown().await;
-    let two = start::<E>(&network, 2, log(dir.path(), "empty-2"));
+    let two = start(&setup, 2, "empty-2");
     assert_eq!(numbers(&two).await, (101..113).collect::<Vec<_>>(), "the remedy works");
     assert_eq!(two.cluster_id(), one.cluster_id());
     stop([two, one]).await;
@@ -124,17 +112,17 @@ pub(crate) async fn replica_of_a_deleted_group_is_refused_when_its_number_is_reu
 }
 
 pub(crate) async fn removed_member_with_its_own_directory_is_added_again<E: Engine>() {
-    let (network, dir) = (LocalNetwork::new(), tempfile::tempdir().unwrap());
-    let [one, two] = [1, 2].map(|id| start::<E>(&network, id, log(dir.path(), &id.to_string())));
+    let setup = ledgers::<E>([1]).on_files();
+    let [one, two] = [1, 2].map(|id| setup.start_node(id, Ledger::default()));
     one.add_learner(2, "").await.unwrap();
     write(&one, 1..3).await;
     numbers(&two).await;
     two.shutdown().await;
     one.remove(2).await.unwrap();
     write(&one, 3..5).await;
-    let two = start::<E>(&network, 2, log(dir.path(), "2"));
+    let two = start(&setup, 2, "2");
     one.add_learner(2, "").await.unwrap();
-    wait_while(|| two.status().applied < one.status().applied).await;
+    eventually("node 2 catches up", async || two.status().applied >= one.status().applied).await;
     assert_eq!(numbers(&two).await, [1, 2, 3, 4]);
     stop([two, one]).await;
 }
@@ -154,8 +142,8 @@ async fn execute(node: &Node<Ledger>, session: SessionId, sequence: u64, value: 
 }
 
 pub(crate) async fn session_opened_after_a_backup_is_unknown_to_the_restored_cluster<E: Engine>() {
-    let (network, dir) = (LocalNetwork::new(), tempfile::tempdir().unwrap());
-    let old = start::<E>(&network, 1, log(dir.path(), "old"));
+    let setup = ledgers::<E>([1]).on_files();
+    let old = start(&setup, 1, "old");
     let (backed_up_session, mut backup, mut stale) = (open_session(&old).await, Vec::new(), Vec::new());
     old.backup(&mut backup).await.unwrap();
     for _ in 0..8 {
@@ -165,10 +153,9 @@ pub(crate) async fn session_opened_after_a_backup_is_unknown_to_the_restored_clu
     old.shutdown().await;
 
     let cluster = NewCluster { name: "restored".to_owned(), members: vec![NodeId(1)] };
-    let to = (NodeId(1), log(dir.path(), "new"));
+    let to = (NodeId(1), setup.log("new"));
     restore_backup::<E, _>("ledger", Cursor::new(backup), &cluster, to, Ledger::default()).await.unwrap();
-    let new = local_node(&network, "restored", 1, &[1], Ledger::default()).storage(log(dir.path(), "new"));
-    let new = new.engine::<E>().start().unwrap();
+    let new = start(&setup.other_cluster("restored", [1]), 1, "new");
     assert_ne!(id_of(&new).await, old_id);
     let mut positions = Vec::new();
     for value in 0..8 {
@@ -189,19 +176,18 @@ pub(crate) async fn session_opened_after_a_backup_is_unknown_to_the_restored_clu
 }
 
 pub(crate) async fn unsafe_recovery_keeps_the_commands_of_sessions_and_draws_a_new_id<E: Engine>() {
-    let (network, dir) = (LocalNetwork::new(), tempfile::tempdir().unwrap());
-    let old = start::<E>(&network, 1, log(dir.path(), "old"));
+    let setup = ledgers::<E>([1]).on_files();
+    let old = start(&setup, 1, "old");
     let session = open_session(&old).await;
     execute(&old, session, 1, 5).await.unwrap();
     let old_id = id_of(&old).await;
     old.shutdown().await;
 
-    let survivor = UnsafeRecovery::<E, _>::open("ledger", 1, log(dir.path(), "old")).await.unwrap();
+    let survivor = UnsafeRecovery::<E, _>::open("ledger", 1, setup.log("old")).await.unwrap();
     let cluster = NewCluster { name: "recovered".to_owned(), members: vec![NodeId(1)] };
-    let to = (NodeId(1), log(dir.path(), "new"));
+    let to = (NodeId(1), setup.log("new"));
     survivor.unsafe_bootstrap(&cluster, to, survivor.store(), Ledger::default()).await.unwrap();
-    let new = local_node(&network, "recovered", 1, &[1], Ledger::default()).storage(log(dir.path(), "new"));
-    let new = new.engine::<E>().start().unwrap();
+    let new = start(&setup.other_cluster("recovered", [1]), 1, "new");
     execute(&new, session, 1, 5).await.unwrap();
     assert_eq!(numbers(&new).await, [5]);
     assert_ne!(id_of(&new).await, old_id);
@@ -209,7 +195,7 @@ pub(crate) async fn unsafe_recovery_keeps_the_commands_of_sessions_and_draws_a_n
 }
 
 pub(crate) async fn restored_directory_added_to_another_cluster_is_refused<E: Engine>() {
-    let (network, dir) = (LocalNetwork::new(), tempfile::tempdir().unwrap());
+    let setup = ledgers::<E>([1]).on_files();
     let mut backup = Vec::new();
     quorate::backup::write_backup(
         quorate::runtime::ClusterName::new("source").unwrap(),
@@ -218,13 +204,12 @@ pub(crate) async fn restored_directory_added_to_another_cluster_is_refused<E: En
     )
     .unwrap();
     let cluster = NewCluster { name: "ledger".to_owned(), members: vec![NodeId(1), NodeId(2)] };
-    let to = (NodeId(2), log(dir.path(), "2"));
+    let to = (NodeId(2), setup.log("2"));
     restore_backup::<E, _>("source", Cursor::new(backup), &cluster, to, Ledger::default()).await.unwrap();
-    let one = local_node(&network, "ledger", 1, &[1], Ledger::default()).storage(MemoryLog::new());
-    let one = one.engine::<E>().start().unwrap();
+    let one = setup.builder_on(1, Ledger::default(), MemoryLog::new()).start().unwrap();
     one.add_learner(2, "").await.unwrap();
-    let two = start::<E>(&network, 2, log(dir.path(), "2"));
-    let refusal = warning(&two, "belongs to another cluster").await;
+    let two = start(&setup, 2, "2");
+    let refusal = wait_for_warning(&two, "belongs to another cluster").await;
     assert!(refusal.contains(&id_of(&one).await.to_string()), "{refusal}");
     assert_eq!(two.cluster_id(), None);
     stop([two, one]).await;

@@ -8,16 +8,14 @@ use futures::future::join_all;
 use quorate::admin::NewCluster;
 use quorate::backup::{restore_backup, write_backup};
 use quorate::engine::Engine;
-use quorate::local::LocalNetwork;
 use quorate::machine::{Failure, Index, SerdeSnapshot};
 use quorate::runtime::{ClusterId, ClusterName};
-use quorate::{ApplyContext, FileLog, Node, NodeConfig, NodeId, StateMachine, snapshot_with_serde};
+use quorate::{ApplyContext, Node, NodeConfig, NodeId, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
-use tests::nodes::{local_node, lone_node};
-use tests::{stop, wait_while};
+use tests::nodes::{wait_for_warning, wait_until_stopped};
+use tests::{ClusterSetup, stop};
 
-use crate::harness::ledger::{Ledger, number, short_segments};
-use crate::recovery::identity::warning;
+use crate::harness::ledger::{Ledger, number};
 
 const DIFFERS: &str = "was given another state than the initial members";
 
@@ -88,14 +86,13 @@ impl StateMachine for Database {
     }
 }
 
-/// Starts a node without automatic snapshots, in a cluster with the initial members 1 to 3.
-fn member<E: Engine, S: StateMachine>(network: &LocalNetwork, id: u64, machine: S) -> Node<S> {
-    let node = local_node(network, "given", id, &[1, 2, 3], machine).engine::<E>();
-    node.config(NodeConfig::default().snapshot_every_bytes(0)).start().unwrap()
+/// Describes a cluster without automatic snapshots, with the initial members 1 to 3.
+fn without_snapshots<E>() -> ClusterSetup<E> {
+    ClusterSetup::new("given", 1..=3).config(NodeConfig::default().snapshot_every_bytes(0))
 }
 
 async fn assert_no_bootstrap<S: StateMachine>(nodes: [Node<S>; 3]) {
-    join_all(nodes.iter().map(|node| warning(node, DIFFERS))).await;
+    join_all(nodes.iter().map(|node| wait_for_warning(node, DIFFERS))).await;
     assert!(
         nodes
             .iter()
@@ -105,20 +102,20 @@ async fn assert_no_bootstrap<S: StateMachine>(nodes: [Node<S>; 3]) {
 }
 
 pub(crate) async fn given_state_without_automatic_snapshots_reaches_a_new_member<E: Engine>() {
-    let network = LocalNetwork::new();
-    let nodes = [1, 2, 3].map(|id| member::<E, _>(&network, id, Ledger(vec![7])));
+    let setup = without_snapshots::<E>();
+    let nodes = [1, 2, 3].map(|id| setup.start_node(id, Ledger(vec![7])));
     nodes[0].propose(number(8)).await.unwrap();
-    let joined = member::<E, _>(&network, 4, Ledger::default());
+    let joined = setup.start_node(4, Ledger::default());
     nodes[0].add_learner(4, "").await.unwrap();
     assert_eq!(joined.read(|ledger| ledger.0.clone()).await, Ok(vec![7, 8]));
     stop(nodes.into_iter().chain([joined])).await;
 }
 
 pub(crate) async fn existing_database_reaches_a_new_member<E: Engine>() {
-    let network = LocalNetwork::new();
-    let nodes = [1, 2, 3].map(|id| member::<E, _>(&network, id, Database::with_rows(&[7])));
+    let setup = without_snapshots::<E>();
+    let nodes = [1, 2, 3].map(|id| setup.start_node(id, Database::with_rows(&[7])));
     nodes[0].propose(8).await.unwrap();
-    let joined = member::<E, _>(&network, 4, Database::default());
+    let joined = setup.start_node(4, Database::default());
     nodes[0].add_learner(4, "").await.unwrap();
     assert_eq!(joined.read(Database::rows).await, Ok(vec![7, 8]));
     assert_eq!(joined.read(Database::cluster_id).await, Ok(nodes[0].cluster_id()));
@@ -126,61 +123,57 @@ pub(crate) async fn existing_database_reaches_a_new_member<E: Engine>() {
 }
 
 pub(crate) async fn database_on_one_initial_member_only_prevents_the_bootstrap<E: Engine>() {
-    let network = LocalNetwork::new();
+    let setup = without_snapshots::<E>();
     let rows = |id| if id == 1 { &[7][..] } else { &[] };
-    assert_no_bootstrap([1, 2, 3].map(|id| member::<E, _>(&network, id, Database::with_rows(rows(id)))))
-        .await;
+    assert_no_bootstrap([1, 2, 3].map(|id| setup.start_node(id, Database::with_rows(rows(id))))).await;
 }
 
 pub(crate) async fn states_with_the_same_bytes_in_another_order_prevent_the_bootstrap<E: Engine>() {
-    let network = LocalNetwork::new();
+    let setup = without_snapshots::<E>();
     let accounts = |alice, bob| Accounts([("alice".to_owned(), alice), ("bob".to_owned(), bob)].into());
     let states = [(1, accounts(7, 5)), (2, accounts(7, 5)), (3, accounts(5, 7))];
-    assert_no_bootstrap(states.map(|(id, state)| member::<E, _>(&network, id, state))).await;
+    assert_no_bootstrap(states.map(|(id, state)| setup.start_node(id, state))).await;
 }
 
 pub(crate) async fn equal_states_in_another_hash_order_bootstrap<E: Engine>() {
-    let network = LocalNetwork::new();
+    let setup = without_snapshots::<E>();
     let accounts = || Accounts((0..100).map(|number| (number.to_string(), number)).collect());
-    let nodes = [1, 2, 3].map(|id| member::<E, _>(&network, id, accounts()));
+    let nodes = [1, 2, 3].map(|id| setup.start_node(id, accounts()));
     assert_eq!(nodes[0].read(|accounts| accounts.0.len()).await, Ok(100));
     stop(nodes).await;
 }
 
 pub(crate) async fn different_backups_prevent_the_bootstrap<E: Engine>() {
-    let (network, dir) = (LocalNetwork::new(), tempfile::tempdir().unwrap());
-    let log = |id: u64| FileLog::open_with_config(dir.path().join(id.to_string()), short_segments()).unwrap();
+    let setup = ClusterSetup::<E>::new("given", 1..=3).on_files();
     let cluster = NewCluster { name: "given".to_owned(), members: [1, 2, 3].map(NodeId).into() };
     for (id, state) in [(1, 5), (2, 5), (3, 6)] {
         let mut backup = Vec::new();
         write_backup(ClusterName::new("source").unwrap(), &Ledger(vec![state]), &mut backup).unwrap();
-        let to = (NodeId(id), log(id));
+        let to = (NodeId(id), setup.log(id));
         restore_backup::<E, _>("source", Cursor::new(backup), &cluster, to, Ledger::default()).await.unwrap();
     }
-    let node = |id| local_node(&network, "given", id, &[1, 2, 3], Ledger::default()).storage(log(id));
-    assert_no_bootstrap([1, 2, 3].map(|id| node(id).engine::<E>().start().unwrap())).await;
+    assert_no_bootstrap(setup.start(Ledger::default).into_nodes()).await;
 }
 
 pub(crate) async fn new_member_with_a_state_in_a_cluster_that_began_empty_stops<E: Engine>() {
-    let network = LocalNetwork::new();
-    let nodes = [1, 2, 3].map(|id| member::<E, _>(&network, id, Ledger::default()));
-    let joined = member::<E, _>(&network, 4, Ledger(vec![7]));
+    let setup = without_snapshots::<E>();
+    let nodes = [1, 2, 3].map(|id| setup.start_node(id, Ledger::default()));
+    let joined = setup.start_node(4, Ledger(vec![7]));
     nodes[0].add_learner(4, "").await.unwrap();
-    wait_while(|| joined.status().stopped.is_none()).await;
-    let status = joined.status();
+    let status = wait_until_stopped(&joined).await;
     assert!(status.stopped.as_ref().unwrap().contains("start it with an empty state machine"), "{status:?}");
     assert_eq!(status.applied, Index::ZERO);
     stop(nodes).await;
 }
 
 pub(crate) async fn new_disk_of_a_listed_member_gets_nothing_until_it_is_added_again<E: Engine>() {
-    let network = LocalNetwork::new();
-    let [one, two, three] = [1, 2, 3].map(|id| member::<E, _>(&network, id, Ledger(vec![7])));
+    let setup = without_snapshots::<E>();
+    let [one, two, three] = [1, 2, 3].map(|id| setup.start_node(id, Ledger(vec![7])));
     three.read(|_| ()).await.unwrap();
     three.shutdown().await;
-    let three = local_node(&network, "given", 3, &[], Ledger::default()).engine::<E>().start().unwrap();
+    let three = setup.builder(3, Ledger::default()).config(NodeConfig::default()).join().start().unwrap();
     while one.propose(number(8)).await.is_err() {}
-    warning(&three, "is known by another disk").await;
+    wait_for_warning(&three, "is known by another disk").await;
     assert_eq!((three.status().last, three.cluster_id()), (Index::ZERO, None));
     one.remove(3).await.unwrap();
     one.add_learner(3, "").await.unwrap();
@@ -190,11 +183,9 @@ pub(crate) async fn new_disk_of_a_listed_member_gets_nothing_until_it_is_added_a
 }
 
 pub(crate) async fn database_of_another_cluster_is_refused_with_both_ids<E: Engine>() {
-    let dir = tempfile::tempdir().unwrap();
-    let start = |name: &str, database: &Database| {
-        let log = FileLog::open_with_config(dir.path().join(name), short_segments()).unwrap();
-        lone_node("given", database.clone()).storage(log).engine::<E>().start()
-    };
+    let setup = ClusterSetup::<E>::new("given", [1]).on_files();
+    let start =
+        |name: &str, database: &Database| setup.builder_on(1, database.clone(), setup.log(name)).start();
     let (own, other, mut ids) = (Database::default(), Database::default(), Vec::new());
     for (name, database, rows) in [("own", &own, 1..4), ("other", &other, 8..9)] {
         let node = start(name, database).unwrap();

@@ -10,11 +10,11 @@ use quorate::config::{FileLogConfig, RecoveryMode};
 use quorate::engine::Engine;
 use quorate::host::SharedFileLog;
 use quorate::local::LocalNetwork;
-use quorate::{FileLog, Host, Node, NodeConfig};
-use tests::sum::Sum;
-use tests::{stop, wait_while};
+use quorate::{FileLog, Host, NodeConfig};
+use tests::sum::{Sum, read_sum};
+use tests::wait::eventually;
+use tests::{ClusterSetup, short_segments, stop};
 
-use crate::harness::ledger::short_segments;
 use crate::services::disk::add_all;
 use crate::services::jobs::{Site, numbers};
 
@@ -50,15 +50,6 @@ fn damage_segment(directory: &Path) -> PathBuf {
     file
 }
 
-/// Reads the sum. Retries, because an election or a repair can be slow on a loaded machine.
-async fn read_sum(node: &Node<Sum>) -> u64 {
-    loop {
-        if let Ok(sum) = node.read(|sum| sum.0).await {
-            return sum;
-        }
-    }
-}
-
 pub(crate) async fn damaged_files_of_idle_groups_are_replaced<E: Engine>() {
     let (root, network) = (tempfile::tempdir().unwrap(), LocalNetwork::new());
     let directory = |id: u64| root.path().join(id.to_string());
@@ -77,11 +68,13 @@ pub(crate) async fn damaged_files_of_idle_groups_are_replaced<E: Engine>() {
         group.propose(5).await.unwrap();
         group.take_snapshot().await.unwrap();
     }
-    wait_while(|| E::CAPABILITIES.leader && (host.resting(1).is_none() || host.resting(2).is_none())).await;
+    if E::CAPABILITIES.leader {
+        eventually("quiescence", async || host.resting(1).is_some() && host.resting(2).is_some()).await;
+    }
     let snapshot = damage_snapshot(&directory(1));
-    wait_while(|| snapshot.exists()).await;
+    eventually("the damaged snapshot is removed", async || !snapshot.exists()).await;
     let segment = damage_segment(&directory(1));
-    wait_while(|| segment.exists()).await;
+    eventually("the damaged segment is removed", async || !segment.exists()).await;
     host.shutdown().await;
     drop((host, groups));
 
@@ -98,10 +91,10 @@ pub(crate) async fn damaged_checkpoint_at_start_is_replaced_from_database<E: Eng
     add_all(&node, 0..10).await;
     node.take_snapshot().await.unwrap();
     node.shutdown().await;
-    let checkpoint = damage_snapshot(&site.root.path().join("log-1"));
+    let checkpoint = damage_snapshot(&site.setup.directory(1));
     let node = site.start::<E>(1).await;
     assert!(numbers(&node).await.into_iter().eq(0..10));
-    wait_while(|| checkpoint.exists()).await;
+    eventually("the damaged checkpoint is removed", async || !checkpoint.exists()).await;
     node.shutdown().await;
 }
 
@@ -111,7 +104,7 @@ pub(crate) async fn damaged_checkpoint_without_database_comes_from_peer<E: Engin
     add_all(&nodes[2], 0..10).await;
     nodes[2].take_snapshot().await.unwrap();
     stop(nodes.pop()).await;
-    damage_snapshot(&site.root.path().join("log-3"));
+    damage_snapshot(&site.setup.directory(3));
     fs::remove_dir_all(site.state_directory(3)).unwrap();
     nodes.push(site.start::<E>(3).await);
     assert!(numbers(&nodes[2]).await.into_iter().eq(0..10));
@@ -119,19 +112,18 @@ pub(crate) async fn damaged_checkpoint_without_database_comes_from_peer<E: Engin
 }
 
 pub(crate) async fn node_with_damaged_log_and_snapshot_rejoins<E: Engine>() {
-    let (root, network) = (tempfile::tempdir().unwrap(), LocalNetwork::new());
+    let setup = ClusterSetup::<E>::new("shop", IDS);
     let start = |id: u64| {
         let config = short_segments().confirmed(RecoveryMode::Quarantine);
-        let log = FileLog::open_with_config(root.path().join(id.to_string()), config).unwrap();
-        let node = Node::builder("shop", id, IDS, Sum(0)).storage(log).transport(network.transport(id));
-        node.engine::<E>().start().unwrap()
+        let log = FileLog::open_with_config(setup.directory(id), config).unwrap();
+        setup.builder_on(id, Sum(0), log).start().unwrap()
     };
     let [damaged, others @ ..] = IDS.map(start);
     read_sum(&damaged).await;
     damaged.propose(5).await.unwrap();
     damaged.take_snapshot().await.unwrap();
     damaged.shutdown().await;
-    let directory = root.path().join("1");
+    let directory = setup.directory(1);
     damage_snapshot(&directory);
     damage_segment(&directory);
     let node = start(1);

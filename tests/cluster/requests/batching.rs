@@ -4,33 +4,19 @@ use std::collections::BTreeSet;
 
 use futures::future::try_join_all;
 use quorate::engine::Engine;
-use quorate::{ApplyContext, FileLog, StateMachine, snapshot_with_serde};
-use serde::{Deserialize, Serialize};
-use tests::nodes::lone_node;
-
-#[derive(Clone, Default, Serialize, Deserialize)]
-struct Sink;
-
-impl StateMachine for Sink {
-    type Command = Vec<u8>;
-    type Response = ();
-
-    fn apply(&mut self, _: ApplyContext, _: Vec<u8>) {}
-
-    snapshot_with_serde!();
-}
+use tests::ClusterSetup;
+use tests::sum::Sum;
 
 pub(crate) async fn writes_across_several_polls_share_an_entry<E: Engine>() {
-    let directory = tempfile::tempdir().unwrap();
-    let node = lone_node("gathering", Sink).storage(FileLog::open(directory.path()).unwrap());
-    let node = node.engine::<E>().start().unwrap();
+    let setup = ClusterSetup::<E>::new("batching", [1]).on_files();
+    let node = setup.start_node(1, Sum(0));
     // Writes are not batched if the log syncs before the node polls it, or if a poll is slow. So try repeatedly.
     let mut fewest = usize::MAX;
     for _ in 0..1000 {
-        node.propose(Vec::new()).await.unwrap();
+        node.propose(0).await.unwrap();
         let mut written = Vec::new();
         for _poll in 0..8 {
-            written.extend((0..10).map(|_| node.propose_indexed(Vec::new())));
+            written.extend((0..10).map(|_| node.propose_indexed(0)));
             tokio::task::yield_now().await;
         }
         let entries = BTreeSet::from_iter(try_join_all(written).await.unwrap());

@@ -5,9 +5,10 @@ use std::time::Duration;
 use futures::future::join_all;
 use quorate::engine::Engine;
 use quorate::{Error, Node};
+use tests::TestCluster;
 use tokio::time::{Instant, pause, sleep};
 
-use crate::harness::distant::DistantCluster;
+use crate::harness::distant::{DistantNetwork, distant_cluster};
 use crate::harness::ledger::{Ledger, number};
 
 const ROUND_TRIP: Duration = Duration::from_millis(60);
@@ -15,9 +16,9 @@ const ROUND_TRIP: Duration = Duration::from_millis(60);
 const ROUNDING: Duration = Duration::from_millis(4);
 const REQUESTS: u32 = 300;
 
-async fn cluster<E: Engine>(round_trip: Duration) -> DistantCluster {
+async fn cluster<E: Engine>(round_trip: Duration) -> (TestCluster<Ledger>, DistantNetwork) {
     pause();
-    DistantCluster::start::<E>(3, round_trip, E::Options::default()).await
+    distant_cluster::<E>(3, round_trip, E::Options::default()).await
 }
 
 /// Starts a request every 2 ms, regardless of the earlier requests. Returns the highest latency.
@@ -43,15 +44,15 @@ fn assert_round_trips(latency: Duration, round_trips: u32) {
 }
 
 pub(crate) async fn overlapping_writes_wait_for_no_earlier_round_trip<E: Engine>() {
-    let cluster = cluster::<E>(ROUND_TRIP).await;
-    let (leader, follower) = cluster.leader_and_follower();
+    let (cluster, _) = cluster::<E>(ROUND_TRIP).await;
+    let [leader, follower] = cluster.roles().await.map(|id| cluster.node(id));
     assert_round_trips(latency_max(async || leader.propose(number(1)).await).await, 1);
     assert_round_trips(latency_max(async || follower.propose(number(2)).await).await, 2);
 }
 
 pub(crate) async fn overlapping_reads_wait_for_no_earlier_round_trip<E: Engine>() {
-    let cluster = cluster::<E>(ROUND_TRIP).await;
-    let (leader, follower) = cluster.leader_and_follower();
+    let (cluster, _) = cluster::<E>(ROUND_TRIP).await;
+    let [leader, follower] = cluster.roles().await.map(|id| cluster.node(id));
     assert_round_trips(latency_max(async || read(leader).await).await, 1);
     assert_round_trips(
         latency_max(async || read(follower).await).await,
@@ -63,23 +64,23 @@ pub(crate) async fn overlapping_reads_wait_for_no_earlier_round_trip<E: Engine>(
 pub(crate) async fn entries_beside_reads_are_sent_once<E: Engine>() {
     const WRITES: usize = 8;
     const BYTES: usize = 100_000;
-    let cluster = cluster::<E>(ROUND_TRIP).await;
-    let (leader, _) = cluster.leader_and_follower();
-    let before = cluster.bytes_sent(leader.id());
+    let (cluster, network) = cluster::<E>(ROUND_TRIP).await;
+    let [leader] = cluster.roles().await.map(|id| cluster.node(id));
+    let before = network.bytes_sent(leader.id());
     let writes = async {
         for _ in 0..WRITES {
             leader.propose((1, vec![0; BYTES])).await.unwrap();
         }
     };
     tokio::join!(writes, latency_max(async || read(leader).await));
-    let copies = (cluster.bytes_sent(leader.id()) - before) / BYTES;
+    let copies = (network.bytes_sent(leader.id()) - before) / BYTES;
     assert_eq!(copies, 2 * WRITES);
 }
 
 /// A loaded machine has the same effect as a long round trip.
 pub(crate) async fn writers_on_all_members_with_round_trip_above_heartbeat_succeed<E: Engine>() {
-    let cluster = cluster::<E>(Duration::from_millis(400)).await;
-    let writers = cluster.nodes.iter().map(async |node| {
+    let (cluster, _) = cluster::<E>(Duration::from_millis(400)).await;
+    let writers = cluster.nodes().iter().map(async |node| {
         for _ in 0..5 {
             node.propose(number(1)).await.unwrap();
         }

@@ -5,7 +5,7 @@ use quorate::machine::Index;
 use quorate::{ApplyContext, Error, Queryable, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 
-use tests::nodes::lone_node;
+use tests::lone_node;
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 struct Delete {

@@ -4,14 +4,13 @@ use std::any::Any;
 use std::time::{Duration, Instant};
 
 use quorate::engine::Engine;
-use quorate::local::LocalNetwork;
 use quorate::machine::Index;
 use quorate::runtime::Role;
-use quorate::{Error, Node, NodeConfig, ReadLevel};
-use tests::nodes::local_node;
+use quorate::{Error, NodeConfig, ReadLevel};
+use tests::wait::eventually;
 use tokio::time::timeout;
 
-use crate::harness::ledger::{Ledger, in_memory, leader, number, on_network};
+use crate::harness::ledger::{Ledger, in_memory, leader, ledgers, number};
 
 pub(crate) async fn read_does_not_wait_for_later_writes<E: Engine>() {
     let nodes = in_memory::<E>(&NodeConfig::default());
@@ -53,14 +52,13 @@ pub(crate) async fn read_of_unreached_index_times_out<E: Engine>() {
 
 /// A partitioned follower serves stale reads until its state is older than `max_lag`.
 pub(crate) async fn partitioned_node_serves_stale_reads_until_max_lag<E: Engine>() {
-    let network = LocalNetwork::new();
-    let nodes = on_network::<E>(&network, &NodeConfig::default());
-    let leader = leader(&nodes).await;
-    let lone = nodes.iter().find(|node| node.id() != leader.id()).unwrap();
+    let cluster = ledgers::<E>(1..=3).start(Ledger::default);
+    let leader = leader(cluster.nodes()).await;
+    let lone = cluster.node(leader.id().0 % 3 + 1);
     let (index, _) = lone.propose_indexed(number(1)).await.unwrap();
     assert_eq!(lone.read(|ledger| ledger.0.len()).await, Ok(2));
 
-    network.isolate(lone.id());
+    cluster.network.isolate(lone.id());
     let cut = Instant::now();
     leader.propose(number(2)).await.unwrap();
     assert_eq!(lone.read_at(ReadLevel::AtLeast(index), |ledger| ledger.0.len()).await, Ok(2));
@@ -80,12 +78,9 @@ pub(crate) async fn partitioned_node_serves_stale_reads_until_max_lag<E: Engine>
     assert!(matches!(refused, Error::NoLeader { .. }), "{refused:?}");
     assert!(refused.to_string().contains("no leader could be reached"), "{refused}");
 
-    network.heal();
-    let seen = loop {
-        if let Ok(seen) = lone.read_at(ReadLevel::Stale { max_lag }, |ledger| ledger.0.len()).await {
-            break seen;
-        }
-    };
+    cluster.network.heal();
+    let read = async || lone.read_at(ReadLevel::Stale { max_lag }, |ledger| ledger.0.len()).await;
+    let seen = eventually("a stale read", read).await;
     assert_eq!(seen, 3, "a state that is young enough has seen the write");
 }
 
@@ -107,21 +102,19 @@ fn with_leases<E: Engine>() -> E::Options {
 
 /// A partitioned leader cannot confirm its leadership with a quorum, so any read that it serves relies on its lease.
 pub(crate) async fn partitioned_leader_serves_lease_reads<E: Engine>() {
-    let network = LocalNetwork::new();
-    let start = |id: u64| -> Node<Ledger> {
-        let node = local_node(&network, "ledger", id, &[1, 2, 3], Ledger::default());
-        node.engine::<E>().engine_options(with_leases::<E>()).start().unwrap()
-    };
-    let nodes = [1, 2, 3].map(start);
+    let cluster = ledgers::<E>(1..=3)
+        .start_with(|setup, id| setup.builder(id, Ledger::default()).engine_options(with_leases::<E>()))
+        .unwrap();
+    let nodes = cluster.nodes();
     let read_timeout = Duration::from_millis(300);
     // On a loaded machine the lease may expire before the read.
     for _ in 0..20 {
         while nodes[0].propose(number(1)).await.is_err() {}
         let Some(leader) = nodes.iter().find(|node| node.status().role == Role::Leader) else { continue };
-        network.isolate(leader.id());
+        cluster.network.isolate(leader.id());
         let leased = timeout(read_timeout, leader.read_at(ReadLevel::Lease, |ledger| ledger.0.len())).await;
         let confirmed = timeout(read_timeout, leader.read(|ledger| ledger.0.len())).await;
-        network.heal();
+        cluster.network.heal();
         assert!(!matches!(confirmed, Ok(Ok(_))), "a linearizable read succeeded without a quorum");
         if let Ok(Ok(seen)) = leased {
             return assert!(seen > 0, "the lease read sees the write");

@@ -9,7 +9,7 @@ use quorate::runtime::SessionAnswer;
 use quorate::storage::SessionOp;
 use quorate::{Error, Node, NodeConfig};
 
-use crate::harness::ledger::{Ledger, OnDisk, in_memory, number};
+use crate::harness::ledger::{Ledger, in_memory, ledgers, number};
 
 const HOUR: u64 = 3_600_000;
 
@@ -77,7 +77,7 @@ pub(crate) async fn idle_session_expires_with_error<E: Engine>() {
 
 pub(crate) async fn session_responses_survive_snapshots_and_restarts<E: Engine>() {
     let eager = NodeConfig::default().snapshot_every_entries(10).keep_bytes(0);
-    let mut cluster = OnDisk::start::<E>(eager).await;
+    let mut cluster = ledgers::<E>(1..=3).config(eager).on_files().on_tcp().start(Ledger::default);
     let session = open(cluster.node(1), HOUR).await;
     let op = SessionOp::Command { session, sequence: 1, acknowledged: 1 };
     let response = execute_with_retries(cluster.node(1), op, 7).await;
@@ -88,7 +88,7 @@ pub(crate) async fn session_responses_survive_snapshots_and_restarts<E: Engine>(
     let mut status = cluster.node(3).watch();
     status.wait_for(|status| status.snapshot > Index(10)).await.unwrap();
     for _ in 0..2 {
-        cluster.restart_all::<E>().await;
+        cluster.restart_all().await;
         for id in 1..=3 {
             assert_eq!(execute_with_retries(cluster.node(id), op, 7).await, response);
         }

@@ -4,42 +4,32 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use futures::future::{join_all, select_all, try_join_all};
+use futures::future::{join_all, select_all};
 use quorate::config::ApplyOn;
 use quorate::config::TcpConfig;
 use quorate::engine::Engine;
-use quorate::local::{LocalNetwork, MemoryLog};
 use quorate::machine::Index;
 use quorate::storage::SessionOp;
-use quorate::transport::{Clock, SystemClock, TcpListener};
-use quorate::{Error, Node, NodeConfig, ReadLevel, Tcp};
-use tests::nodes::local_node;
+use quorate::transport::{Clock, SystemClock};
+use quorate::{Error, NodeConfig, ReadLevel};
+use tests::TcpNetwork;
+use tests::wait::eventually;
 
 use crate::harness::fault_injection::{FaultSwitch, Faulty};
-use crate::harness::ledger::{Ledger, in_memory, leader, member, number};
+use crate::harness::ledger::{Ledger, in_memory, leader, ledgers, number};
 
 /// The frame size limit applies to the frames that a member sends, not to those that it receives.
 pub(crate) async fn member_with_small_frame_limit_receives_large_commands<E: Engine>() {
-    let listeners = try_join_all((1..=3).map(|_| Tcp::listen("127.0.0.1:0"))).await.unwrap();
-    let peers: Vec<_> = (1..).zip(listeners.iter().map(TcpListener::local_addr)).collect();
-    let start = |(id, listener): (u64, TcpListener)| {
-        let frame_bytes_max = if id == 3 { 2 << 20 } else { 16 << 20 };
-        let config = TcpConfig::default().frame_bytes_max(frame_bytes_max);
-        let command_bytes_max = frame_bytes_max / 2;
-        let node = Node::builder("ledger", id, [1, 2, 3], Ledger::default())
-            .storage(MemoryLog::new())
-            .transport(listener.with_peers(id, peers.clone()).with_config(config))
-            .engine::<E>()
-            // An unoptimised build takes seconds to decode the command.
-            .config(
-                NodeConfig::default()
-                    .command_bytes_max(command_bytes_max)
-                    .apply_on(Some(ApplyOn::Thread))
-                    .request_timeout(Duration::from_secs(60)),
-            );
-        node.start().unwrap()
-    };
-    let nodes: Vec<Node<Ledger>> = (1..).zip(listeners).map(start).collect();
+    let network = TcpNetwork::new(1..=3);
+    // An unoptimised build takes seconds to decode the command.
+    let config =
+        NodeConfig::default().apply_on(Some(ApplyOn::Thread)).request_timeout(Duration::from_secs(60));
+    let nodes = [(1, 16 << 20), (2, 16 << 20), (3, 2 << 20)].map(|(id, frame_bytes_max)| {
+        let setup = ledgers::<E>(1..=3).config(config.clone().command_bytes_max(frame_bytes_max / 2));
+        let transport =
+            network.transport(id).with_config(TcpConfig::default().frame_bytes_max(frame_bytes_max));
+        setup.builder(id, Ledger::default()).transport(transport).start().unwrap()
+    });
     assert_eq!(nodes[0].propose((1, vec![7; 4 << 20])).await, Ok(1));
     assert_eq!(nodes[2].propose(number(2)).await, Ok(2));
     assert_eq!(nodes[2].read(|ledger| ledger.0.clone()).await, Ok(vec![1, 2]));
@@ -62,9 +52,7 @@ pub(crate) async fn dropped_future_does_not_cancel_write<E: Engine>() {
         drop(node.propose(number(7)));
     }
     let seven = |ledger: &Ledger| ledger.0.iter().filter(|number| **number == 7).count();
-    while nodes[0].read(seven).await != Ok(3) {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    eventually("all writes are applied", async || nodes[0].read(seven).await == Ok(3)).await;
 }
 
 pub(crate) async fn oversized_command_is_refused_without_effect<E: Engine>() {
@@ -222,7 +210,7 @@ pub(crate) async fn request_waiting_for_budget_fails_on_runtime_shutdown<E: Engi
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let runtime_guard = runtime.enter();
     // The other members do not run.
-    let node = member::<E, _>(&LocalNetwork::new(), 1, MemoryLog::new(), &small);
+    let node = ledgers::<E>(1..=3).config(small).start_node(1, Ledger::default());
     drop(runtime_guard);
     let in_flight = node.propose((0, vec![0; 3990]));
     let waiting = [(); 2].map(|()| node.propose(number(1)));
@@ -234,11 +222,10 @@ pub(crate) async fn request_waiting_for_budget_fails_on_runtime_shutdown<E: Engi
 }
 
 pub(crate) async fn last_write_is_applied_everywhere_without_heartbeat<E: Engine>() {
-    let (network, clock) = (LocalNetwork::new(), Faulty::new(SystemClock::new(), FaultSwitch::default()));
-    let nodes = [1, 2, 3].map(|id| {
-        let node = local_node(&network, "standstill", id, &[1, 2, 3], Ledger::default());
-        node.clock(clock.clone()).engine::<E>().start().unwrap()
-    });
+    let clock = Faulty::new(SystemClock::new(), FaultSwitch::default());
+    let setup = ledgers::<E>(1..=3);
+    let nodes =
+        [1, 2, 3].map(|id| setup.builder(id, Ledger::default()).clock(clock.clone()).start().unwrap());
     let leader = leader(&nodes).await;
     clock.switch.stopped_at.set(clock.now()).unwrap();
     for _ in 0..100 {

@@ -9,7 +9,9 @@ use quorate::disk::OnDisk;
 use quorate::engine::Engine;
 use quorate::machine::Index;
 use quorate::{Error, ReadLevel};
-use tests::{stop, wait_while};
+use tests::nodes::wait_for_warning;
+use tests::stop;
+use tests::wait::eventually;
 
 use super::jobs::{Command, DiskJobs, DiskNode, Site, add_once, numbers, open_session};
 
@@ -29,7 +31,7 @@ pub(crate) async fn backlog_of_entries_shares_a_transaction<E: Engine>() {
     let before = probe.commits.load(SeqCst);
     add_all(&nodes[0], 0..40).await;
     let last = nodes[0].read_barrier(ReadLevel::Linearizable).await.unwrap();
-    wait_while(|| nodes[2].status().commit < last).await;
+    eventually("node 3 learns of the commit", async || nodes[2].status().commit >= last).await;
     probe.blocks.store(false, SeqCst);
     assert!(numbers(&nodes[2]).await.into_iter().eq(0..40));
     let commits = probe.commits.load(SeqCst) - before;
@@ -109,7 +111,7 @@ pub(crate) async fn reads_run_beside_apply_and_each_other<E: Engine>() {
 
     probe.blocks.store(true, SeqCst);
     let write = node.propose(Command::Add(2));
-    wait_while(|| !probe.is_blocked.load(SeqCst)).await;
+    eventually("the command blocks", async || probe.is_blocked.load(SeqCst)).await;
     assert_eq!(node.query(ReadLevel::AtLeast(Index::ZERO), ()).await, Ok(vec![0, 1]));
     probe.blocks.store(false, SeqCst);
     assert_eq!(write.await, Ok(3));
@@ -134,7 +136,7 @@ pub(crate) async fn database_error_stops_node_and_keeps_its_type<E: Engine>() {
 
 /// Starts 3 nodes, and compacts the logs of nodes 1 and 2 while node 3 is stopped. Returns the 2 running nodes.
 async fn without_node_3<E: Engine>(site: &mut Site) -> Vec<DiskNode> {
-    site.config.keep_bytes_max = 0;
+    site.setup.config.keep_bytes_max = 0;
     let mut nodes = site.start_all::<E>().await;
     add_all(&nodes[2], 0..5).await;
     stop(nodes.pop()).await;
@@ -156,8 +158,8 @@ pub(crate) async fn lagging_member_gets_files_and_keeps_no_copy<E: Engine>() {
     assert_eq!(add_once(&nodes[2], session, 0, 20).await, 21);
     assert!(numbers(&nodes[2]).await.into_iter().eq(0..21));
     assert!(site.has_received_database(3), "the files were not moved into place");
-    wait_while(|| (1..=3).any(|id| site.names(id).len() > 1)).await;
-    let snapshots = fs::read_dir(site.root.path().join("log-3/snapshots")).unwrap();
+    eventually("the copies are removed", async || (1..=3).all(|id| site.names(id).len() <= 1)).await;
+    let snapshots = fs::read_dir(site.setup.directory(3).join("snapshots")).unwrap();
     assert!(snapshots.map(|file| file.unwrap().metadata().unwrap().len()).sum::<u64>() < 64 << 10);
     stop(nodes).await;
 }
@@ -180,7 +182,7 @@ pub(crate) async fn install_interrupted_completes_at_next_start<E: Engine>() {
 
 /// Starts node `id` with an initial database that has these numbers.
 async fn start_from<E: Engine>(site: &Site, id: u64, numbers: &[u64]) -> DiskNode {
-    let initial = site.root.path().join(format!("initial-{id}"));
+    let initial = site.setup.directory(format!("initial-{id}"));
     DiskJobs::create(&initial, numbers);
     let state = OnDisk::open_with_initial(site.state_directory(id), initial, site.opener(id)).unwrap();
     site.start_with::<E, _>(id, state).await.unwrap()
@@ -210,7 +212,7 @@ pub(crate) async fn initial_files_changed_after_first_command_are_ignored<E: Eng
 #[test]
 fn initial_files_deleted_before_first_command_keep_database() {
     let site = Site::new(&[1]);
-    let initial = site.root.path().join("initial");
+    let initial = site.setup.directory("initial");
     let open = || OnDisk::open_with_initial(site.state_directory(1), &initial, site.opener(1));
     assert!(open().unwrap_err().to_string().contains("cannot be the initial database"));
     DiskJobs::create(&initial, &[7]);
@@ -227,7 +229,7 @@ pub(crate) async fn initial_databases_that_differ_prevent_the_bootstrap<E: Engin
             Some(number) => start_from::<E>(&site, 3, &[number]).await,
             None => site.start::<E>(3).await,
         };
-        wait_while(|| !node.status().notes.iter().any(|note| note.contains("another state"))).await;
+        wait_for_warning(&node, "another state").await;
         node.shutdown().await;
     }
     nodes.push(start_from::<E>(&site, 3, &[7]).await);

@@ -9,7 +9,7 @@ use quorate::admin::{NewCluster, UnsafeRecovery};
 use quorate::backup::restore_backup;
 use quorate::disk::{ApplyBatch, DiskError, DiskStateMachine, Export, OnDisk};
 use quorate::engine::Engine;
-use tests::stop;
+use tests::{copy_directory, stop};
 
 use super::disk::add_all;
 use super::jobs::{Jobs, Site, add_once, numbers, open_session};
@@ -17,19 +17,8 @@ use super::jobs::{Jobs, Site, add_once, numbers, open_session};
 /// Returns the site and the description of a new cluster of 3 nodes.
 fn new_cluster() -> (Site, NewCluster) {
     let mut site = Site::new(&[1, 2, 3]);
-    site.cluster = "new";
+    site.setup.name = "new";
     (site, NewCluster { name: "new".to_owned(), members: [1, 2, 3].map(NodeId).to_vec() })
-}
-
-fn copy_directory(from: &Path, to: &Path) {
-    fs::create_dir_all(to).unwrap();
-    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
-        if entry.path().is_dir() {
-            copy_directory(&entry.path(), &to.join(entry.file_name()));
-        } else {
-            fs::copy(entry.path(), to.join(entry.file_name())).unwrap();
-        }
-    }
 }
 
 /// Asserts that the cluster at `site` has the numbers below 10, and keeps further numbers across a restart.
@@ -54,11 +43,16 @@ pub(crate) async fn backup_restores_data_and_sessions<E: Engine>() {
     node.shutdown().await;
     let (site, new) = new_cluster();
     for id in 1..=3 {
-        let to = (NodeId(id), site.log(id));
+        let to = (NodeId(id), site.setup.log(id));
         restore_backup::<E, _>("jobs", Cursor::new(backup.clone()), &new, to, site.state(id)).await.unwrap();
     }
-    let again =
-        restore_backup::<E, _>("jobs", Cursor::new(backup), &new, (NodeId(1), site.log(4)), site.state(1));
+    let again = restore_backup::<E, _>(
+        "jobs",
+        Cursor::new(backup),
+        &new,
+        (NodeId(1), site.setup.log(4)),
+        site.state(1),
+    );
     assert!(again.await.unwrap_err().to_string().contains("a state of its own"));
     let nodes = site.start_all::<E>().await;
     assert_eq!(add_once(&nodes[1], session, 0, 9).await, 10);
@@ -74,11 +68,11 @@ pub(crate) async fn unsafe_recovery_from_copy_of_database_keeps_data<E: Engine>(
     add_all(&node, 5..10).await;
     node.shutdown().await;
     let ((site, new), survivor) =
-        (new_cluster(), UnsafeRecovery::<E, _>::open("jobs", 1, old.log(1)).await.unwrap());
+        (new_cluster(), UnsafeRecovery::<E, _>::open("jobs", 1, old.setup.log(1)).await.unwrap());
     for id in 1..=3 {
         copy_directory(&old.state_directory(1), &site.state_directory(id));
         survivor
-            .unsafe_bootstrap(&new, (NodeId(id), site.log(id)), survivor.store(), site.state(id))
+            .unsafe_bootstrap(&new, (NodeId(id), site.setup.log(id)), survivor.store(), site.state(id))
             .await
             .unwrap();
     }
@@ -120,7 +114,7 @@ pub(crate) async fn database_lost_or_foreign_is_refused_with_remedy<E: Engine>()
         let refused = site.start_with::<E, _>(1, state).await.unwrap_err().to_string();
         assert!(refused.contains(problem) && refused.contains("add it again"), "{refused}");
     }
-    fs::remove_dir_all(site.root.path().join("log-1")).unwrap();
+    fs::remove_dir_all(site.setup.directory(1)).unwrap();
     let refused = site.start_with::<E, _>(1, site.state(1)).await.unwrap_err().to_string();
     assert!(refused.contains("the log ends at 0"), "{refused}");
 }
@@ -131,7 +125,7 @@ fn open_directory_in_use_or_with_foreign_files_fails() {
     let error = |directory: &Path| OnDisk::open(directory, site.opener(1)).unwrap_err().to_string();
     let _state = site.state(1);
     assert!(error(&site.state_directory(1)).contains("in use"));
-    assert!(error(site.root.path()).contains("open_with_initial"));
+    assert!(error(site.setup.root()).contains("open_with_initial"));
 }
 
 #[test]

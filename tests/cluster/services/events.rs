@@ -10,7 +10,8 @@ use quorate::local::{LocalNetwork, SharedMemoryLog};
 use quorate::machine::{Index, Member};
 use quorate::outbox::Delivery;
 use quorate::{Host, Node, NodeId, ReadLevel, StateMachine};
-use tests::{stop, wait_while};
+use tests::stop;
+use tests::wait::eventually;
 use tokio::time::sleep;
 
 use super::disk::add_all;
@@ -28,13 +29,8 @@ async fn three<E: Engine>(site: &Site) -> Vec<Node<Jobs>> {
 
 /// Waits until the local state of `node` satisfies `holds`, and returns that state. It wakes no group.
 async fn wait_for<S: StateMachine + Clone>(node: &Node<S>, holds: impl Fn(&S) -> bool) -> S {
-    loop {
-        let state = node.read_at(LOCAL, S::clone).await.unwrap();
-        if holds(&state) {
-            return state;
-        }
-        sleep(Duration::from_millis(5)).await;
-    }
+    let state = async || Some(node.read_at(LOCAL, S::clone).await.unwrap()).filter(&holds);
+    eventually("a state of the node", state).await
 }
 
 /// Returns the position in `nodes` of the member that proposes timers and delivers events.
@@ -49,9 +45,9 @@ pub(crate) async fn timers_across_failover_fire_once_in_order<E: Engine>() {
     nodes[0].propose_batch(timers).await.unwrap();
     let first = nodes.remove(first_in_rank::<E>(&nodes).await);
     wait_for(&first, |jobs| jobs.numbers.len() >= 5).await;
-    site.network.isolate(first.id());
+    site.setup.network.isolate(first.id());
     wait_for(&nodes[0], |jobs| jobs.timers.is_empty()).await;
-    site.network.heal();
+    site.setup.network.heal();
     nodes.push(first);
     for node in &nodes {
         assert!(node.read(Jobs::clone).await.unwrap().numbers.into_iter().eq(0..20));
@@ -77,9 +73,7 @@ pub(crate) async fn timer_on_disk_fires_after_restart<E: Engine>() {
     node.take_snapshot().await.unwrap();
     node.shutdown().await;
     let node = site.start::<E>(1).await;
-    while node.query(LOCAL, ()).await.unwrap() != [7] {
-        sleep(Duration::from_millis(5)).await;
-    }
+    eventually("the timer fires", async || node.query(LOCAL, ()).await.unwrap() == [7]).await;
     node.shutdown().await;
 }
 
@@ -96,7 +90,7 @@ pub(crate) async fn timer_wakes_quiescent_group<E: Engine>() {
     for round in 0.. {
         nodes[0].propose(Command::Schedule(1500 << round, round)).await.unwrap();
         let written = nodes[0].read_barrier(LOCAL).await.unwrap();
-        wait_while(|| !is_quiescent()).await;
+        eventually("quiescence", async || is_quiescent()).await;
         let is_pending = nodes[0].status().applied == written;
         wait_for(&nodes[0], |jobs| jobs.numbers.contains(&round)).await;
         if is_pending {
@@ -113,10 +107,10 @@ pub(crate) async fn host_groups_on_disk_send_database_and_fire_timers<E: Engine>
         host.transport(network.transport(id)).start().unwrap()
     });
     for (group, site) in (0..).zip(&mut sites) {
-        site.config.keep_bytes_max = 0;
+        site.setup.config.keep_bytes_max = 0;
         let nodes = [1, 2, 3].map(|id| {
             let builder = hosts[id as usize - 1].group(group, [1, 2, 3], site.state(id));
-            builder.config(site.config.clone()).start().unwrap()
+            builder.config(site.setup.config.clone()).start().unwrap()
         });
         add_all(&nodes[2], 0..5).await;
         nodes[2].shutdown().await;
@@ -127,10 +121,8 @@ pub(crate) async fn host_groups_on_disk_send_database_and_fire_timers<E: Engine>
         }
         nodes[0].propose(Command::Schedule(100, 20)).await.unwrap();
         let builder = hosts[2].group(group, [1, 2, 3], site.state(3));
-        let restarted = builder.config(site.config.clone()).start().unwrap();
-        while !numbers(&restarted).await.into_iter().eq(0..21) {
-            sleep(Duration::from_millis(5)).await;
-        }
+        let restarted = builder.config(site.setup.config.clone()).start().unwrap();
+        eventually("the timer fires", async || numbers(&restarted).await.into_iter().eq(0..21)).await;
         assert!(site.has_received_database(3), "no database was sent: {:?}", site.names(3));
         stop(nodes.into_iter().chain([restarted]).collect::<Vec<_>>()).await;
     }
@@ -161,7 +153,7 @@ pub(crate) async fn members_and_labels_reach_all_replicas_alike<E: Engine>() {
     for (id, zone, wanted) in [(1, "a", &["a"][..]), (2, "b", &["a", "b"]), (1, "c", &["c", "b"])] {
         nodes[id - 1].take_snapshot().await.unwrap();
         nodes[id - 1].shutdown().await;
-        site.config = site.config.label("zone", zone);
+        site.setup.config = site.setup.config.label("zone", zone);
         nodes[id - 1] = in_memory::<E, true>(&site, id as u64).await;
         wait_for_zones(&nodes[id - 1], wanted).await;
     }
@@ -175,7 +167,7 @@ pub(crate) async fn members_and_labels_reach_all_replicas_alike<E: Engine>() {
 
 pub(crate) async fn new_member_replaying_log_gets_same_members<E: Engine>() {
     let mut site = Site::new(&[1]);
-    site.config = site.config.label("zone", "a");
+    site.setup.config = site.setup.config.label("zone", "a");
     let nodes = [in_memory::<E, true>(&site, 1).await, in_memory::<E, true>(&site, 2).await];
     wait_for_zones(&nodes[0], &["a"]).await;
     nodes[0].add_learner(2, "").await.unwrap();
@@ -201,7 +193,7 @@ async fn take<S: StateMachine>(changes: &mut Changes<S>, count: usize) -> Vec<S:
 
 pub(crate) async fn changes_omit_retries_and_resume_on_any_member<E: Engine>() {
     let mut site = Site::new(&[1, 2, 3]);
-    site.config.keep_bytes = 1 << 20;
+    site.setup.config.keep_bytes = 1 << 20;
     let mut nodes = site.start_all::<E>().await;
     let mut changes = nodes[0].changes(ChangePosition::START);
     let session = open_session(&nodes[0]).await;
@@ -249,7 +241,7 @@ pub(crate) async fn outbox_across_failures_delivers_in_order_with_tokens<E: Engi
         .iter()
         .cloned()
         .map(|node| {
-            let (deliveries, network, id) = (deliveries.clone(), site.network.clone(), node.id());
+            let (deliveries, network, id) = (deliveries.clone(), site.setup.network.clone(), node.id());
             // The second attempt fails, and the first deliverer is cut off at event 5.
             let deliver = move |delivery: Delivery<u64>| {
                 let mut deliveries = deliveries.lock().unwrap();
@@ -269,7 +261,7 @@ pub(crate) async fn outbox_across_failures_delivers_in_order_with_tokens<E: Engi
     survivor.read_barrier(ReadLevel::Linearizable).await.unwrap();
     wait_for(survivor, |jobs| jobs.outbox.is_empty()).await;
     let cluster = survivor.cluster_id().unwrap();
-    site.network.heal();
+    site.setup.network.heal();
     stop(nodes).await;
     for task in tasks {
         assert!(matches!(task.await.unwrap(), quorate::Error::Stopped { .. }));

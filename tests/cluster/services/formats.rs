@@ -21,7 +21,7 @@ use super::jobs::{Command, Site, add_once, numbers, open_session};
 /// Writes a database file, a backup, and the ID of the session that added the numbers.
 async fn write(to: &Path) {
     let mut site = Site::new(&[1]);
-    site.config = site.config.label("zone", "a").keep_bytes(1 << 20);
+    site.setup.config = site.setup.config.label("zone", "a").keep_bytes(1 << 20);
     site.probe(1).omits_padding.store(true, SeqCst);
     let (node, mut backup) = (site.start::<Raft>(1).await, Vec::new());
     let session = open_session(&node).await;
@@ -54,10 +54,12 @@ async fn check(data: &Path) {
     assert_eq!(applier.apply_all(&[retry]).unwrap(), [[cached]]);
     assert_eq!(applier.machine().jobs().numbers, [0, 1, 2]);
 
-    site.cluster = "new";
+    site.setup.name = "new";
     let new = NewCluster { name: "new".to_owned(), members: vec![NodeId(1)] };
     let backup = Cursor::new(fs::read(data.join("backup")).unwrap());
-    restore_backup::<Raft, _>("jobs", backup, &new, (NodeId(1), site.log(1)), site.state(1)).await.unwrap();
+    restore_backup::<Raft, _>("jobs", backup, &new, (NodeId(1), site.setup.log(1)), site.state(1))
+        .await
+        .unwrap();
     let node = site.start::<Raft>(1).await;
     assert_eq!(numbers(&node).await, [0, 1, 2]);
     node.shutdown().await;

@@ -12,7 +12,6 @@ use bytes::Bytes;
 use consensus_api::SessionOp;
 use quorate::disk::{ApplyBatch, DiskError, DiskQueryable, DiskStateMachine, Export, OnDisk};
 use quorate::engine::Engine;
-use quorate::local::LocalNetwork;
 use quorate::machine::{LogTime, Member, Payload, SessionId};
 use quorate::outbox::{Outbox, OutboxQueue};
 use quorate::runtime::SessionAnswer;
@@ -20,10 +19,8 @@ use quorate::{
     ApplyContext, Error, FileLog, Node, NodeConfig, Queryable, StartError, StateMachine, snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};
-use tempfile::TempDir;
-use tests::nodes::local_node;
-
-use crate::harness::ledger::short_segments;
+use tests::ClusterSetup;
+use tests::selected::Selected;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Command {
@@ -219,29 +216,21 @@ impl DiskQueryable for DiskJobs {
 
 pub(crate) type DiskNode = Node<OnDisk<DiskJobs>>;
 
-/// The directories, the probes and the network of a cluster on disk.
+/// The databases of a cluster on disk, with their probes.
 pub(crate) struct Site {
-    pub(crate) root: TempDir,
-    pub(crate) network: LocalNetwork,
-    pub(crate) cluster: &'static str,
-    pub(crate) members: Vec<u64>,
-    pub(crate) config: NodeConfig,
+    /// The logs, options and network. Each start names its engine.
+    pub(crate) setup: ClusterSetup<Selected, FileLog>,
     probes: [Arc<Probe>; 4],
 }
 
 impl Site {
     pub(crate) fn new(members: &[u64]) -> Self {
-        Self {
-            root: tempfile::tempdir().unwrap(),
-            network: LocalNetwork::new(),
-            cluster: "jobs",
-            members: members.to_vec(),
-            config: NodeConfig::default()
-                .keep_bytes(0)
-                .keep_bytes_max(1 << 20)
-                .request_deadline(Duration::from_secs(20)),
-            probes: Default::default(),
-        }
+        let config = NodeConfig::default()
+            .keep_bytes(0)
+            .keep_bytes_max(1 << 20)
+            .request_deadline(Duration::from_secs(20));
+        let setup = ClusterSetup::new("jobs", members.to_vec()).config(config).on_files();
+        Self { setup, probes: Default::default() }
     }
 
     pub(crate) fn probe(&self, id: u64) -> &Probe {
@@ -249,7 +238,7 @@ impl Site {
     }
 
     pub(crate) fn state_directory(&self, id: u64) -> PathBuf {
-        self.root.path().join(format!("state-{id}"))
+        self.setup.directory(format!("state-{id}"))
     }
 
     /// Returns the names in the state directory of node `id`, except the lock.
@@ -267,10 +256,6 @@ impl Site {
         self.names(id).iter().any(|name| name.starts_with("db-") && has_padding(name))
     }
 
-    pub(crate) fn log(&self, id: u64) -> FileLog {
-        FileLog::open_with_config(self.root.path().join(format!("log-{id}")), short_segments()).unwrap()
-    }
-
     pub(crate) fn opener(&self, id: u64) -> impl Fn(&Path) -> Result<DiskJobs, DiskError> + use<> {
         let probe = self.probes[id as usize - 1].clone();
         move |directory| DiskJobs::open(directory, &probe)
@@ -285,8 +270,7 @@ impl Site {
         id: u64,
         state: S,
     ) -> Result<Node<S>, StartError> {
-        let node = local_node(&self.network, self.cluster, id, &self.members, state).storage(self.log(id));
-        node.engine::<E>().config(self.config.clone()).start_async().await
+        self.setup.builder(id, state).engine::<E>().start_async().await
     }
 
     pub(crate) async fn start<E: Engine>(&self, id: u64) -> DiskNode {
@@ -295,7 +279,7 @@ impl Site {
 
     pub(crate) async fn start_all<E: Engine>(&self) -> Vec<DiskNode> {
         let mut nodes = Vec::new();
-        for id in &self.members {
+        for id in &self.setup.members {
             nodes.push(self.start::<E>(*id).await);
         }
         nodes

@@ -7,7 +7,8 @@ use std::time::Duration;
 use quorate::engine::Engine;
 use quorate::machine::Index;
 use quorate::{Error, NodeId, ReadLevel};
-use tests::{stop, wait_while};
+use tests::stop;
+use tests::wait::eventually;
 
 use super::disk::add_all;
 use super::jobs::{Command, Jobs, Site, numbers};
@@ -15,7 +16,7 @@ use super::jobs::{Command, Jobs, Site, numbers};
 /// Returns a site with 1 initial member, whose requests time out after 2 s.
 fn short_timeout() -> Site {
     let mut site = Site::new(&[1]);
-    site.config.request_deadline = Duration::from_secs(2);
+    site.setup.config.request_deadline = Duration::from_secs(2);
     site
 }
 
@@ -25,7 +26,7 @@ pub(crate) async fn requests_during_slow_apply_time_out_with_that_cause<E: Engin
     while node.read_barrier(ReadLevel::Linearizable).await.is_err() {}
     probe.blocks.store(true, SeqCst);
     let writes = (node.propose(Command::Add(0)), node.propose_batch([1, 2].map(Command::Add)));
-    wait_while(|| !probe.is_blocked.load(SeqCst)).await;
+    eventually("the command blocks", async || probe.is_blocked.load(SeqCst)).await;
     let read = node.read(|_| ());
     for error in [writes.0.await.unwrap_err(), writes.1.await.unwrap_err()] {
         assert!(error.may_have_happened() && error.to_string().contains("applies slowly"), "{error}");
@@ -62,7 +63,8 @@ pub(crate) async fn learner_with_slow_state_machine_is_not_promoted<E: Engine>()
     site.probe(2).blocks.store(true, SeqCst);
     add_all(&nodes[0], 0..3).await;
     nodes[0].add_learner(2, "").await.unwrap();
-    wait_while(|| nodes[1].status().commit < nodes[0].status().commit).await;
+    eventually("the learner has the log", async || nodes[1].status().commit >= nodes[0].status().commit)
+        .await;
     let mut promotion = Box::pin(nodes[0].promote(2));
     let early = tokio::time::timeout(Duration::from_secs(2), &mut promotion).await;
     site.probe(2).blocks.store(false, SeqCst);

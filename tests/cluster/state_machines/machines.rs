@@ -6,16 +6,14 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use quorate::engine::Engine;
-use quorate::local::LocalNetwork;
 use quorate::machine::{Failure, Index, SerdeSnapshot};
 use quorate::storage::SessionOp;
 use quorate::{
     ApplyContext, Error, FileLog, Node, NodeConfig, StartError, StateMachine, snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};
-use tests::nodes::{local_node, lone_node};
-
-use crate::harness::ledger::short_segments;
+use tests::nodes::wait_for_warning;
+use tests::{ClusterSetup, lone_node};
 
 /// The durable state of [`Persistent`], simulated by memory that outlives the node.
 #[derive(Default)]
@@ -128,28 +126,21 @@ impl StateMachine for Unrestorable {
 }
 
 pub(crate) async fn unreadable_snapshot_prevents_log_compaction<E: Engine>() {
-    let dir = tempfile::tempdir().unwrap();
     let eager = NodeConfig::default().snapshot_every_entries(5).keep_bytes(0);
+    let setup = ClusterSetup::<E>::new("forgetful", [1]).config(eager).on_files();
     for incarnation in 0..2 {
-        let builder = lone_node("forgetful", Unrestorable::default());
+        let builder = setup.builder(1, Unrestorable::default());
         // Debug builds verify snapshots by default.
         let builder = if cfg!(debug_assertions) { builder } else { builder.verify_snapshots() };
-        let log = FileLog::open_with_config(dir.path(), short_segments()).unwrap();
-        let node = builder.storage(log).engine::<E>();
-        let node = node.config(eager.clone()).start().unwrap();
+        let node = builder.start().unwrap();
         for add in 1..=20 {
             assert_eq!(node.propose(1).await, Ok(incarnation * 20 + add), "nothing is lost");
         }
         let refused = node.take_snapshot().await.unwrap_err();
         assert!(refused.to_string().contains("its last field is missing"), "{refused}");
         // The status may lag behind the response.
-        let is_warning = |note: &String| note.contains("the log keeps growing") && note.contains("missing");
-        let mut status = node.watch();
-        let warned = status.wait_for(|status| status.notes.iter().any(is_warning));
-        tokio::time::timeout(std::time::Duration::from_secs(60), warned)
-            .await
-            .expect("the node warns")
-            .unwrap();
+        let warning = wait_for_warning(&node, "the log keeps growing").await;
+        assert!(warning.contains("missing"), "{warning}");
         assert_eq!(node.status().snapshot, Index(0), "the log is not compacted");
         node.shutdown().await;
     }
@@ -180,12 +171,9 @@ impl StateMachine for Sum {
 }
 
 pub(crate) async fn diverged_replica_stops_and_names_entry<E: Engine>() {
-    let network = LocalNetwork::new();
-    let nodes = [1, 2, 3].map(|id| {
-        let diverges_at = (id == 2).then_some(13);
-        let node = local_node(&network, "sums", id, &[1, 2, 3], Sum { sum: 0, diverges_at }).engine::<E>();
-        node.config(NodeConfig::default().compare_every_entries(5)).start().unwrap()
-    });
+    let setup = ClusterSetup::<E>::new("sums", 1..=3).config(NodeConfig::default().compare_every_entries(5));
+    let nodes =
+        [1, 2, 3].map(|id| setup.start_node(id, Sum { sum: 0, diverges_at: (id == 2).then_some(13) }));
     let healthy = &nodes[0];
     for add in 0..13 {
         healthy.propose(add).await.unwrap();

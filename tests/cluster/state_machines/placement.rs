@@ -8,7 +8,7 @@ use quorate::config::ApplyOn;
 use quorate::engine::Engine;
 use quorate::{ApplyContext, Node, NodeConfig, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
-use tests::nodes::lone_node;
+use tests::lone_node;
 
 /// A state machine that counts commands. Each command is a number of milliseconds to sleep.
 #[derive(Clone, Default, Serialize, Deserialize)]

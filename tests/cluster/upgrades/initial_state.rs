@@ -4,17 +4,17 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 use futures::future::{join, join_all};
-use quorate::config::Timing;
 use quorate::engine::Engine;
-use quorate::local::LocalNetwork;
+use quorate::local::MemoryLog;
 use quorate::machine::Index;
-use quorate::{ApplyContext, FileLog, Node, NodeId, StateMachine, snapshot_with_serde};
+use quorate::{ApplyContext, Node, NodeConfig, NodeId, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize, Serializer};
-use tests::nodes::local_node;
-use tests::stop;
-use tokio::time::{sleep, timeout};
+use tests::nodes::{wait_for_warning, wait_until_stopped};
+use tests::wait::eventually;
+use tests::{ClusterSetup, stop};
+use tokio::time::sleep;
 
-use super::{FAST_TIMING, Members, add, first, short_segments};
+use super::{add, first, on_files, version_0};
 
 /// A list of jobs whose snapshot write blocks until the test opens `gate`.
 #[derive(Clone, Serialize, Deserialize)]
@@ -90,9 +90,8 @@ pub(crate) async fn initial_state_of_three_members_reaches_new_node<E: Engine>()
     if !E::CAPABILITIES.membership_change {
         return;
     }
-    let network = LocalNetwork::new();
-    let start =
-        |id, slow| local_node(&network, "restored", id, &[1, 2, 3], slow).engine::<E>().start().unwrap();
+    let setup = ClusterSetup::<E>::new("restored", 1..=3);
+    let start = |id, slow| setup.start_node(id, slow);
     let (initial_members, gates) = start_gated(&["a", "b"], start);
     assert_eq!(initial_members[0].propose("c".to_owned()).await, Ok(3));
     let joined = start(4, Slow::of(&[]));
@@ -108,20 +107,20 @@ pub(crate) async fn initial_state_after_interrupted_snapshot_reaches_new_node<E:
     if !E::CAPABILITIES.membership_change {
         return;
     }
-    let members = Members::new();
-    let start = |id, slow| members.start::<_, E>(id, slow).unwrap();
+    let setup = on_files::<E>();
+    let start = |id, slow| setup.start_node(id, slow);
     let (nodes, gates) = start_gated(&["given"], start);
     for _ in 0..200 {
         let _unknown_after_an_election = nodes[0].propose(String::new()).await;
     }
     nodes.iter().for_each(|node| node.fail("the test stops it".to_owned()));
-    tests::wait_while(|| nodes.iter().any(|node| node.status().stopped.is_none())).await;
+    join_all(nodes.iter().map(wait_until_stopped)).await;
     gates.iter().for_each(|gate| gate.set(None));
     stop(nodes).await;
 
     let nodes = [1, 2, 3].map(|id| start(id, Slow::of(&[])));
-    let joined = local_node(&members.network, "jobs", 4, &[1, 2, 3], Slow::of(&[])).engine::<E>();
-    let joined = joined.start().unwrap();
+    let joined =
+        setup.builder_on(4, Slow::of(&[]), MemoryLog::new()).config(NodeConfig::default()).start().unwrap();
     while nodes[0].add_learner(4, "").await.is_err() {}
     assert_eq!(joined.read(|slow| slow.jobs.concat()).await.as_deref(), Ok("given"));
     stop(nodes.into_iter().chain([joined])).await;
@@ -133,16 +132,18 @@ pub(crate) async fn initial_member_lagging_at_first_entry_gets_responses<E: Engi
     if E::CAPABILITIES.leader {
         return;
     }
-    let (members, long) = (Members::new(), Duration::from_secs(10));
-    let slow_elections = Timing { election_timeout_min: long, election_timeout_max: 2 * long, ..FAST_TIMING };
+    let mut setup = on_files::<E>();
+    setup.config.election_timeout_min = Duration::from_secs(10);
+    setup.config.election_timeout_max = Duration::from_secs(20);
     let initial_jobs = || first::Jobs { waiting: owned(&["a"]) };
-    let nodes = [1, 2, 3].map(|id| members.start_with::<_, E>(id, initial_jobs(), slow_elections).unwrap());
+    let nodes = [1, 2, 3].map(|id| setup.start_node(id, initial_jobs()));
     join_all(nodes.iter().map(until_bootstrapped)).await;
-    members.network.isolate(NodeId(3));
+    setup.network.isolate(NodeId(3));
+    let has_snapshot = |node: &Node<_>| node.status().snapshot > Index::ZERO;
     let meanwhile = async {
         assert_eq!(nodes[0].propose(add("b")).await, Ok(2));
-        tests::wait_while(|| nodes[..2].iter().any(|node| node.status().snapshot == Index::ZERO)).await;
-        members.network.heal();
+        eventually("the first snapshots", async || nodes[..2].iter().all(has_snapshot)).await;
+        setup.network.heal();
     };
     assert_eq!(join(nodes[2].propose(add("c")), meanwhile).await.0, Ok(3));
     stop(nodes).await;
@@ -150,20 +151,18 @@ pub(crate) async fn initial_member_lagging_at_first_entry_gets_responses<E: Engi
 
 /// An operator has restored a backup on only 1 of 3 initial members. If the cluster bootstrapped, the replicas would differ permanently.
 pub(crate) async fn initial_members_with_different_states_do_not_bootstrap<E: Engine>() {
-    let members = Members::new();
+    let setup = on_files::<E>();
     let initial_jobs = |jobs: &[&str]| first::Jobs { waiting: owned(jobs) };
-    let one = members.start::<_, E>(1, initial_jobs(&["a", "b"])).unwrap();
-    let (two, three) = (members.first::<E>(2), members.first::<E>(3));
+    let one = setup.start_node(1, initial_jobs(&["a", "b"]));
+    let (two, three) = (version_0(&setup, 2), version_0(&setup, 3));
     let request = two.propose(add("c"));
     for (node, others) in [(&one, "2, 3"), (&two, "1"), (&three, "1")] {
         let fragment =
             format!("was given another state than the initial members {others}; give all the same");
-        let mut status = node.watch();
-        let warned = status.wait_for(|status| status.notes.iter().any(|note| note.contains(&fragment)));
-        timeout(Duration::from_secs(60), warned).await.expect("the node warns").unwrap();
+        wait_for_warning(node, &fragment).await;
     }
     one.shutdown().await;
-    let one = members.start::<_, E>(1, initial_jobs(&[])).unwrap();
+    let one = setup.start_node(1, initial_jobs(&[]));
     assert_eq!(request.await, Ok(1), "the cluster bootstraps once all initial states are equal");
     for node in [&one, &two, &three] {
         assert_eq!(node.read(|jobs| jobs.waiting.len()).await, Ok(1));
@@ -176,14 +175,8 @@ pub(crate) async fn initial_state_of_single_member_reaches_new_node<E: Engine>()
     if !E::CAPABILITIES.membership_change {
         return;
     }
-    let dir = tempfile::tempdir().unwrap();
-    let network = LocalNetwork::new();
-    let start = |id: u64, waiting: &[&str]| {
-        let jobs = first::Jobs { waiting: owned(waiting) };
-        let log = FileLog::open_with_config(dir.path().join(id.to_string()), short_segments()).unwrap();
-        let builder = local_node(&network, "restored", id, &[id], jobs).storage(log).engine::<E>();
-        if id == 1 { builder.start() } else { builder.join().start() }.unwrap()
-    };
+    let setup = ClusterSetup::<E>::new("restored", [1]).on_files();
+    let start = |id, waiting: &[&str]| setup.start_node(id, first::Jobs { waiting: owned(waiting) });
     let initial_member = start(1, &["a", "b"]);
     assert_eq!(initial_member.propose(add("c")).await, Ok(3));
     initial_member.shutdown().await;
@@ -198,21 +191,15 @@ pub(crate) async fn initial_state_of_single_member_reaches_new_node<E: Engine>()
 
 /// An initial member is given its state only at its first start. The state must survive a restart even before the first write.
 pub(crate) async fn initial_members_keep_the_state_they_bootstrapped_with<E: Engine>() {
-    let members = Members::new();
+    let mut setup = on_files::<E>();
     // Delay the first election.
-    let slow = Timing {
-        election_timeout_min: Duration::from_secs(3),
-        election_timeout_max: Duration::from_secs(4),
-        ..FAST_TIMING
-    };
-    let start = |id, jobs: &[&str]| {
-        let jobs = first::Jobs { waiting: owned(jobs) };
-        members.start_with::<_, E>(id, jobs, slow).unwrap()
-    };
+    setup.config.election_timeout_min = Duration::from_secs(3);
+    setup.config.election_timeout_max = Duration::from_secs(4);
+    let start = |id, jobs: &[&str]| setup.start_node(id, first::Jobs { waiting: owned(jobs) });
     let [one, two, three] = [1, 2, 3].map(|id| start(id, &["a", "b"]));
-    let snapshot_file = members.dir.path().join("3/snapshots/0000000000000000.snap");
-    let bootstrapped = tests::wait_while(|| !snapshot_file.exists() && three.status().commit == Index::ZERO);
-    timeout(Duration::from_secs(60), bootstrapped).await.expect("the state is written down");
+    let snapshot_file = setup.directory(3).join("snapshots/0000000000000000.snap");
+    let is_stored = async || snapshot_file.exists() || three.status().commit > Index::ZERO;
+    eventually("the state is written down", is_stored).await;
     three.shutdown().await;
     let three = start(3, &[]);
     // A write before the node has caught up may have an unknown outcome.

@@ -28,14 +28,12 @@ mod unversioned;
 
 use std::time::Duration;
 
-use quorate::config::Timing;
 use quorate::engine::Engine;
-use quorate::local::LocalNetwork;
-use quorate::{Error, FileLog, Node, NodeConfig, StartError, StateMachine};
-use tempfile::TempDir;
-use tests::nodes::local_node;
-use tests::stop;
-use tokio::time::{sleep, timeout};
+use quorate::{Error, FileLog, Node, NodeConfig};
+use tests::nodes::wait_until_stopped;
+use tests::wait::eventually;
+use tests::{ClusterSetup, stop};
+use tokio::time::sleep;
 
 use self::initial_state::{
     initial_member_lagging_at_first_entry_gets_responses,
@@ -48,7 +46,6 @@ use self::nested_enums::nested_enum_may_grow_but_not_change;
 use self::unversioned::{
     appended_variant_is_refused_until_all_members_know_it, command_undecodable_by_peers_is_refused,
 };
-use crate::harness::ledger::short_segments;
 
 /// Defines a `#[test]` on one engine for each listed function, with a timeout of 3 minutes.
 macro_rules! on_engine {
@@ -149,54 +146,22 @@ mod second {
     }
 }
 
-/// Short election timeouts, because these tests restart members often.
-const FAST_TIMING: Timing = Timing {
-    heartbeat: Duration::from_millis(30),
-    election_timeout_min: Duration::from_millis(300),
-    election_timeout_max: Duration::from_millis(600),
-};
-
-/// A factory for the 3 members of a cluster, each with its own data directory.
-struct Members {
-    dir: TempDir,
-    network: LocalNetwork,
+/// Describes 3 members with logs in files. The election timeouts are short, because members restart often.
+fn on_files<E>() -> ClusterSetup<E, FileLog> {
+    let config = NodeConfig::default()
+        .heartbeat(Duration::from_millis(30))
+        .election_timeout_min(Duration::from_millis(300))
+        .election_timeout_max(Duration::from_millis(600))
+        .request_deadline(Duration::from_secs(30));
+    ClusterSetup::new("jobs", 1..=3).config(config).on_files()
 }
 
-impl Members {
-    fn new() -> Self {
-        Self { dir: tempfile::tempdir().unwrap(), network: LocalNetwork::new() }
-    }
+fn version_0<E: Engine>(setup: &ClusterSetup<E, FileLog>, id: u64) -> Node<first::Jobs> {
+    setup.start_node(id, first::Jobs::default())
+}
 
-    fn start<S: StateMachine, E: Engine>(&self, id: u64, machine: S) -> Result<Node<S>, StartError> {
-        self.start_with::<S, E>(id, machine, FAST_TIMING)
-    }
-
-    fn start_with<S: StateMachine, E: Engine>(
-        &self,
-        id: u64,
-        machine: S,
-        timing: Timing,
-    ) -> Result<Node<S>, StartError> {
-        let log = FileLog::open_with_config(self.dir.path().join(id.to_string()), short_segments())?;
-        let config = NodeConfig::default()
-            .heartbeat(timing.heartbeat)
-            .election_timeout_min(timing.election_timeout_min)
-            .election_timeout_max(timing.election_timeout_max)
-            .request_deadline(Duration::from_secs(30));
-        local_node(&self.network, "jobs", id, &[1, 2, 3], machine)
-            .storage(log)
-            .engine::<E>()
-            .config(config)
-            .start()
-    }
-
-    fn first<E: Engine>(&self, id: u64) -> Node<first::Jobs> {
-        self.start::<_, E>(id, first::Jobs::default()).unwrap()
-    }
-
-    fn second<E: Engine>(&self, id: u64) -> Node<second::Jobs> {
-        self.start::<_, E>(id, second::Jobs::default()).unwrap()
-    }
+fn version_1<E: Engine>(setup: &ClusterSetup<E, FileLog>, id: u64) -> Node<second::Jobs> {
+    setup.start_node(id, second::Jobs::default())
 }
 
 fn add(job: &str) -> first::Command {
@@ -215,32 +180,22 @@ fn add_urgent(job: &str) -> second::Command {
 async fn assert_urgent_job_is_refused(node: &Node<second::Jobs>) {
     let fragment =
         "the command needs version 1 of the state machine: node 1 runs version 0; upgrade it first";
-    let refused_for_version = async {
-        loop {
-            match node.propose(add_urgent("early")).await {
-                Err(Error::Refused { reason }) if reason.contains(fragment) => return,
-                Err(Error::Refused { .. } | Error::NoLeader { .. }) => sleep(Duration::from_millis(10)).await,
-                other => panic!("the command was not refused: {other:?}"),
-            }
-        }
-    };
-    timeout(Duration::from_secs(60), refused_for_version).await.expect("node 1 is named");
-}
-
-async fn stop_cause<S: StateMachine>(node: &Node<S>) -> String {
-    let mut status = node.watch();
-    let stopped = timeout(Duration::from_secs(60), status.wait_for(|status| status.stopped.is_some())).await;
-    stopped.expect("the node stops").unwrap().stopped.clone().unwrap().to_string()
+    eventually("node 1 is named", async || match node.propose(add_urgent("early")).await {
+        Err(Error::Refused { reason }) => reason.contains(fragment),
+        Err(Error::NoLeader { .. }) => false,
+        other => panic!("the command was not refused: {other:?}"),
+    })
+    .await;
 }
 
 /// A complete rolling upgrade, with requests at each member between the steps.
 async fn new_command_is_refused_until_last_member_is_upgraded<E: Engine>() {
-    let members = Members::new();
-    let (one, two, three) = (members.first::<E>(1), members.first::<E>(2), members.first::<E>(3));
+    let setup = on_files::<E>();
+    let [one, two, three] = setup.start(first::Jobs::default).into_nodes();
     assert_eq!(one.propose(add("a")).await, Ok(1));
 
     three.shutdown().await;
-    let three = members.second::<E>(3);
+    let three = version_1(&setup, 3);
     assert_urgent_job_is_refused(&three).await;
     assert_eq!(three.propose(add_as_before("b")).await, Ok(2));
     assert_eq!(two.propose(add("c")).await, Ok(3));
@@ -248,12 +203,12 @@ async fn new_command_is_refused_until_last_member_is_upgraded<E: Engine>() {
     three.take_snapshot().await.unwrap();
 
     two.shutdown().await;
-    let two = members.second::<E>(2);
+    let two = version_1(&setup, 2);
     assert_urgent_job_is_refused(&two).await;
     assert_eq!(one.propose(add("d")).await, Ok(4));
 
     one.shutdown().await;
-    let one = members.second::<E>(1);
+    let one = version_1(&setup, 1);
     for (node, count) in [(&one, 5), (&two, 6), (&three, 7)] {
         assert_eq!(node.propose(add_urgent("e")).await, Ok(count));
     }
@@ -267,44 +222,44 @@ async fn new_command_is_refused_until_last_member_is_upgraded<E: Engine>() {
 
 /// A member can be downgraded while any member runs version 0. After all members are upgraded, a downgrade is refused.
 async fn downgrade_after_all_members_upgraded_is_refused<E: Engine>() {
-    let members = Members::new();
-    let (one, two, three) = (members.first::<E>(1), members.second::<E>(2), members.second::<E>(3));
+    let setup = on_files::<E>();
+    let (one, two, three) = (version_0(&setup, 1), version_1(&setup, 2), version_1(&setup, 3));
     assert_eq!(two.propose(add_as_before("a")).await, Ok(1));
     two.take_snapshot().await.unwrap();
     two.shutdown().await;
-    let two = members.first::<E>(2);
+    let two = version_0(&setup, 2);
     assert_eq!(two.propose(add("b")).await, Ok(2));
 
     two.shutdown().await;
     one.shutdown().await;
-    let (one, two) = (members.second::<E>(1), members.second::<E>(2));
+    let (one, two) = (version_1(&setup, 1), version_1(&setup, 2));
     assert_eq!(one.propose(add_urgent("c")).await, Ok(3));
     one.shutdown().await;
-    let downgraded = members.first::<E>(1);
-    let cause = stop_cause(&downgraded).await;
+    let downgraded = version_0(&setup, 1);
+    let cause = wait_until_stopped(&downgraded).await.stopped.unwrap();
     assert!(cause.contains("this node runs version 0; start it with version 1 or a later one"), "{cause}");
     assert_eq!(two.read(|jobs| jobs.urgent).await, Ok(1), "the others continue");
     assert_eq!(two.propose(add_urgent("d")).await, Ok(4), "the others keep the agreed version");
 
     two.take_snapshot().await.unwrap();
     two.shutdown().await;
-    let refused = members.start::<_, E>(2, first::Jobs::default()).unwrap_err().to_string();
+    let refused = setup.builder(2, first::Jobs::default()).start().unwrap_err().to_string();
     assert!(
         refused.contains("this node runs version 0; start it with version 1 or a later one"),
         "{refused}"
     );
-    let (one, two) = (members.second::<E>(1), members.second::<E>(2));
+    let (one, two) = (version_1(&setup, 1), version_1(&setup, 2));
     assert_eq!(two.read(|jobs| jobs.urgent).await, Ok(2));
     stop([one, two, three]).await;
 }
 
 /// The first request waits until the members have agreed on the version.
 async fn cluster_bootstrapped_on_version_1_serves_first_request<E: Engine>() {
-    let members = Members::new();
-    let nodes = [1, 2].map(|id| members.second::<E>(id));
+    let setup = on_files::<E>();
+    let nodes = [1, 2].map(|id| version_1(&setup, id));
     let first = nodes[0].propose(add_urgent("a"));
     sleep(Duration::from_millis(20)).await;
-    let last = members.second::<E>(3);
+    let last = version_1(&setup, 3);
     assert_eq!(first.await, Ok(1));
     assert_eq!(last.propose(add_urgent("b")).await, Ok(2));
     stop(nodes.into_iter().chain([last])).await;
@@ -312,8 +267,8 @@ async fn cluster_bootstrapped_on_version_1_serves_first_request<E: Engine>() {
 
 /// Without other members no version can be agreed, so the request must time out.
 async fn versioned_command_without_cluster_times_out<E: Engine>() {
-    let members = Members::new();
-    let alone = members.second::<E>(1);
+    let setup = on_files::<E>();
+    let alone = version_1(&setup, 1);
     let response = alone.propose(add_urgent("a")).await;
     assert!(matches!(response, Err(Error::NoLeader { .. })), "{response:?}");
     alone.shutdown().await;

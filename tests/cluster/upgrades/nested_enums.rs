@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use tests::stop;
 
-use super::Members;
+use super::on_files;
 use super::unversioned::refused;
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -60,19 +60,19 @@ fn job<D>(due: D) -> (String, Option<D>) {
 
 /// The schema check covers every variant, because the other members would stop at a changed variant.
 pub(crate) async fn nested_enum_may_grow_but_not_change<E: Engine>() {
-    let members = Members::new();
-    let [one, two, three] = [1, 2, 3].map(|id| members.start::<_, E>(id, none::<Due>()).unwrap());
+    let setup = on_files::<E>();
+    let [one, two, three] = [1, 2, 3].map(|id| setup.start_node(id, none::<Due>()));
     assert_eq!(three.propose(job(Due::Now)).await, Ok(1));
     three.shutdown().await;
 
-    let three = members.start::<_, E>(3, none::<Changed>()).unwrap();
+    let three = setup.start_node(3, none::<Changed>());
     for due in [Changed::Within { hours: 300 }, Changed::Now] {
         let why = refused(&three, job(due)).await;
         assert!(why.contains("commands of another form than node 1 and node 2"), "{why}");
     }
     three.shutdown().await;
 
-    let three = members.start::<_, E>(3, none::<Longer>()).unwrap();
+    let three = setup.start_node(3, none::<Longer>());
     assert!(
         refused(&three, job(Longer::Never)).await.contains("does not know this command; upgrade it first")
     );

@@ -7,10 +7,12 @@ use std::time::{Duration, SystemTime};
 use consensus_api::PayloadSchema;
 use quorate::engine::Engine;
 use quorate::{Error, Node, StateMachine};
+use tests::nodes::wait_until_stopped;
 use tests::stop;
-use tokio::time::{sleep, timeout};
+use tests::wait::eventually;
+use tokio::time::timeout;
 
-use super::{Members, add, stop_cause};
+use super::{add, first, on_files, version_0};
 
 /// A job queue whose command has an additional field.
 mod longer {
@@ -51,13 +53,13 @@ pub(crate) async fn refused<S: StateMachine>(node: &Node<S>, command: S::Command
 
 /// Without the refusal, 2 members would stop permanently at the third member's command.
 pub(crate) async fn command_undecodable_by_peers_is_refused<E: Engine>() {
-    let members = Members::new();
-    let (one, two, three) = (members.first::<E>(1), members.first::<E>(2), members.first::<E>(3));
+    let setup = on_files::<E>();
+    let [one, two, three] = setup.start(first::Jobs::default).into_nodes();
     assert_eq!(three.propose(add("a")).await, Ok(1));
     three.take_snapshot().await.unwrap();
     three.shutdown().await;
 
-    let three = members.start::<_, E>(3, longer::Jobs::default()).unwrap();
+    let three = setup.start_node(3, longer::Jobs::default());
     let why = refused(&three, longer::Command::Add { job: "b".to_owned(), urgency: 1 }).await;
     assert!(
         why.contains("commands of another form than node 1 and node 2, which could not read them"),
@@ -68,18 +70,18 @@ pub(crate) async fn command_undecodable_by_peers_is_refused<E: Engine>() {
         assert_eq!(node.propose(add("c")).await, Ok(count));
     }
     // Node 3 cannot decode the commands of the other members either.
-    stop_cause(&three).await;
+    wait_until_stopped(&three).await;
     three.shutdown().await;
-    let three = members.first::<E>(3);
+    let three = version_0(&setup, 3);
     assert_eq!(three.propose(add("d")).await, Ok(4));
     stop([one, two, three]).await;
 }
 
 /// The first release documented this procedure: append new commands to the enum, and propose them once all members are upgraded.
 pub(crate) async fn appended_variant_is_refused_until_all_members_know_it<E: Engine>() {
-    let members = Members::new();
-    let (one, two, three) = (members.first::<E>(1), members.first::<E>(2), members.first::<E>(3));
-    let upgraded = |id| members.start::<_, E>(id, more::Jobs::default()).unwrap();
+    let setup = on_files::<E>();
+    let [one, two, three] = setup.start(first::Jobs::default).into_nodes();
+    let upgraded = |id| setup.start_node(id, more::Jobs::default());
     let as_before = || more::Command::Add { name: "a".into() };
     let urgent = || more::Command::AddUrgent { job: "b".to_owned(), urgency: 1 };
     assert_eq!(three.propose(add("a")).await, Ok(1));
@@ -97,12 +99,8 @@ pub(crate) async fn appended_variant_is_refused_until_all_members_know_it<E: Eng
 
     one.shutdown().await;
     let one = upgraded(1);
-    let known = async {
-        while one.propose(urgent()).await.is_err() || two.propose(urgent()).await.is_err() {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(Duration::from_secs(60), known).await.expect("all members know the command");
+    let is_known = async || one.propose(urgent()).await.is_ok() && two.propose(urgent()).await.is_ok();
+    eventually("all members know the command", is_known).await;
     assert!(three.read(|jobs| jobs.waiting.len()).await.unwrap() >= 5);
     stop([one, two, three]).await;
 }

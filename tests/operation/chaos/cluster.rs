@@ -1,17 +1,17 @@
-//! [`Cluster`]: 3 nodes with in-memory logs, and a fault-injecting proxy in every TCP connection.
+//! [`Proxied`]: 3 nodes with in-memory logs, and a fault-injecting proxy in every TCP connection.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use quorate::config::TcpConfig;
-use quorate::local::MemoryLog;
 use quorate::transport::PeerConnection;
-use quorate::{ApplyContext, Error, Node, NodeId, StateMachine, Tcp, snapshot_with_serde};
+use quorate::{ApplyContext, Error, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
-use tokio::time::{sleep, timeout};
-
 use tests::proxy::{Fault, Wire};
-use tests::selected;
+use tests::selected::{self, Selected};
+use tests::wait::eventually;
+use tests::{ClusterSetup, TcpNetwork, TestCluster};
+use tokio::time::timeout;
 
 /// A state machine that counts how often each number was applied.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -29,8 +29,8 @@ impl StateMachine for Occurrences {
 }
 
 /// A 3-node cluster that tracks its acknowledged writes.
-pub(crate) struct Cluster {
-    nodes: Vec<Node<Occurrences>>,
+pub(crate) struct Proxied {
+    cluster: TestCluster<Occurrences>,
     wires: BTreeMap<(u64, u64), Wire>,
     next: u64,
     answered: Vec<u64>,
@@ -38,47 +38,25 @@ pub(crate) struct Cluster {
 
 const MEMBERS: [u64; 3] = [1, 2, 3];
 
-impl Cluster {
+impl Proxied {
     pub(crate) async fn start() -> Self {
-        let mut listeners = BTreeMap::new();
-        for id in MEMBERS {
-            listeners.insert(id, Tcp::listen("127.0.0.1:0").await.expect("a free port"));
-        }
+        let network = TcpNetwork::new(MEMBERS);
         let mut wires = BTreeMap::new();
         let mut peers: BTreeMap<u64, Vec<_>> = BTreeMap::new();
         for (from, to) in MEMBERS.iter().flat_map(|from| MEMBERS.map(|to| (*from, to))) {
-            let wire = Wire::to(listeners[&to].local_addr());
+            let wire = Wire::to(network.address(to));
             peers.entry(from).or_default().push((to, wire.address()));
             wires.insert((from, to), wire);
         }
         // Detect a dead peer within 1 s.
         let config = TcpConfig::default().silence_max(Duration::from_secs(1));
-        let start = |(id, listener): (u64, quorate::transport::TcpListener)| {
-            Node::builder("chaos", id, MEMBERS, Occurrences::default())
-                .storage(MemoryLog::new())
-                .transport(listener.with_peers(id, &peers[&id]).with_config(config.clone()))
-                .engine::<selected::Selected>()
-                .start()
-                .expect("a node starts")
-        };
-        let nodes: Vec<_> = listeners.into_iter().map(start).collect();
+        let setup = ClusterSetup::<Selected>::new("chaos", MEMBERS)
+            .transports(move |id| network.listen(id).with_peers(id, &peers[&id]).with_config(config.clone()));
         println!("engine {}", selected::name());
-        nodes.iter().for_each(|node| assert_eq!(node.status().engine, selected::name()));
-        let mut cluster = Self { nodes, wires, next: 0, answered: Vec::new() };
-        cluster.write(1).await;
-        cluster
-    }
-
-    fn node(&self, id: u64) -> &Node<Occurrences> {
-        &self.nodes[id as usize - 1]
-    }
-
-    pub(crate) async fn leader(&self) -> u64 {
-        loop {
-            if let Ok(NodeId(leader)) = self.nodes[0].wait_for_leader().await {
-                return leader;
-            }
-        }
+        let mut proxied =
+            Self { cluster: setup.start(Occurrences::default), wires, next: 0, answered: Vec::new() };
+        proxied.write(1).await;
+        proxied
     }
 
     pub(crate) fn wire(&self, from: u64, to: u64) -> &Wire {
@@ -86,7 +64,7 @@ impl Cluster {
     }
 
     pub(crate) fn connections(&self, id: u64) -> Vec<PeerConnection> {
-        self.node(id).status().connections
+        self.cluster.node(id).status().connections
     }
 
     /// Injects `fault` into all connections to and from `victim`.
@@ -129,13 +107,13 @@ impl Cluster {
 
     /// Proposes a single write that is not tracked, and returns its result.
     pub(crate) async fn propose(&self, node: u64) -> Result<(), Error> {
-        self.node(node).propose((0, Vec::new())).await
+        self.cluster.node(node).propose((0, Vec::new())).await
     }
 
     /// Writes a new number, and returns true if it is acknowledged. A number is never reused, even after a failure.
     async fn try_write(&mut self, node: u64) -> bool {
         self.next += 1;
-        let write = self.node(node).propose((self.next, vec![7; 100]));
+        let write = self.cluster.node(node).propose((self.next, vec![7; 100]));
         // Use a short timeout, so that the caller soon tries another node.
         let is_answered = matches!(timeout(Duration::from_millis(500), write).await, Ok(Ok(())));
         if is_answered {
@@ -148,14 +126,8 @@ impl Cluster {
     pub(crate) async fn assert_converged(&mut self) {
         self.write(1).await;
         let mut contents = Vec::new();
-        for node in &self.nodes {
-            let occurrences = loop {
-                match node.read(Occurrences::clone).await {
-                    Ok(occurrences) => break occurrences,
-                    Err(_) => sleep(Duration::from_millis(50)).await,
-                }
-            };
-            contents.push(occurrences);
+        for node in self.cluster.nodes() {
+            contents.push(eventually("a read", async || node.read(Occurrences::clone).await).await);
         }
         assert!(contents[0].0.values().all(|times| *times == 1), "something was written twice: {contents:?}");
         let missing = self.answered.iter().find(|number| !contents[0].0.contains_key(number));
@@ -167,12 +139,12 @@ impl Cluster {
 }
 
 /// Runs `test` on a new cluster, with the IDs of the leader and a follower. Then removes all faults and checks convergence.
-pub(crate) fn on_a_cluster(test: impl AsyncFnOnce(&mut Cluster, u64, u64)) {
+pub(crate) fn on_a_cluster(test: impl AsyncFnOnce(&mut Proxied, u64, u64)) {
     tests::in_time(180, async {
-        let mut cluster = Cluster::start().await;
-        let leader = cluster.leader().await;
-        test(&mut cluster, leader, leader % 3 + 1).await;
-        cluster.heal();
-        cluster.assert_converged().await;
+        let mut proxied = Proxied::start().await;
+        let [leader, follower] = proxied.cluster.roles().await;
+        test(&mut proxied, leader, follower).await;
+        proxied.heal();
+        proxied.assert_converged().await;
     });
 }

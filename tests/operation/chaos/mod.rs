@@ -8,6 +8,7 @@ use cluster::on_a_cluster;
 use quorate::NodeId;
 use quorate::transport::{ConnectionState, PeerConnection};
 use tests::proxy::Fault;
+use tests::wait::eventually;
 use tokio::time::sleep;
 
 /// Injects each fault into the connections of one node after another, under write load.
@@ -53,7 +54,8 @@ fn proposal_with_unreachable_leader_waits_for_connection() {
         cluster.wire(follower, leader).set(Fault::Reset);
         let is_cut_off =
             |peer: &PeerConnection| peer.peer == NodeId(leader) && peer.reach == ConnectionState::Closed;
-        tests::wait_while(|| !cluster.connections(follower).iter().any(is_cut_off)).await;
+        eventually("the connection closes", async || cluster.connections(follower).iter().any(is_cut_off))
+            .await;
         sleep(Duration::from_millis(500)).await; // the follower receives heartbeats meanwhile
         let heal = async {
             sleep(Duration::from_millis(500)).await;

@@ -3,11 +3,10 @@
 use std::time::{Duration, Instant};
 
 use quorate::engine::Engine;
-use quorate::local::LocalNetwork;
 use quorate_coordination::{Command, Error, KeyRange, Put, Transaction};
 use tokio::time::{sleep, timeout};
 
-use crate::{cluster, until_count};
+use crate::{settings, start, until_count};
 
 /// Lease TTLs: `SHORT` can expire during a test, and `LONG` cannot.
 const SHORT: Duration = Duration::from_secs(2);
@@ -18,7 +17,7 @@ fn write(value: &'static str) -> Transaction {
 }
 
 pub(crate) async fn lock_contended_is_granted_in_request_order<E: Engine>() {
-    let [a, b, c] = cluster::<E>(&LocalNetwork::new());
+    let [a, b, c] = start::<E>(&settings());
     let first = a.lock("l").await.unwrap();
     let second = tokio::spawn({
         let b = b.clone();
@@ -40,17 +39,17 @@ pub(crate) async fn lock_contended_is_granted_in_request_order<E: Engine>() {
 
 /// A partitioned holder cannot renew its lease, and considers the lock lost before the next holder acquires it.
 pub(crate) async fn lock_of_partitioned_holder_is_lost_before_next_grant<E: Engine>() {
-    let network = LocalNetwork::new();
-    let [a, b, _c] = cluster::<E>(&network);
+    let setup = settings::<E>();
+    let [a, b, _c] = start(&setup);
     let lock = a.lease(SHORT).await.unwrap().lock("l").await.unwrap();
     let leadership = a.lease(SHORT).await.unwrap().elect("e", "a").await.unwrap();
-    network.isolate(1);
+    setup.network.isolate(1);
     let (next, next_leader) = tokio::join!(b.lock("l"), b.elect("e", "b"));
     let (next, next_leader) = (next.unwrap(), next_leader.unwrap());
     assert!(lock.lease().is_lost() && leadership.lease().is_lost());
     lock.lost().await;
     leadership.lost().await;
-    network.heal();
+    setup.network.heal();
     next.transaction(write("b")).await.unwrap();
     let late = loop {
         match lock.transaction(write("a")).await {
@@ -65,7 +64,7 @@ pub(crate) async fn lock_of_partitioned_holder_is_lost_before_next_grant<E: Engi
 
 /// The lease is revoked without the holder noticing, as if the holder had been paused.
 pub(crate) async fn lock_holder_with_revoked_lease_cannot_write<E: Engine>() {
-    let [a, b, _c] = cluster::<E>(&LocalNetwork::new());
+    let [a, b, _c] = start::<E>(&settings());
     let lock = a.lease(LONG).await.unwrap().lock("l").await.unwrap();
     lock.transaction(write("a")).await.unwrap();
     b.node().propose(Command::Revoke(lock.lease().id())).await.unwrap().unwrap();
@@ -79,7 +78,7 @@ pub(crate) async fn lock_holder_with_revoked_lease_cannot_write<E: Engine>() {
 }
 
 pub(crate) async fn lock_future_dropped_leaves_no_queue_key<E: Engine>() {
-    let [a, b, _c] = cluster::<E>(&LocalNetwork::new());
+    let [a, b, _c] = start::<E>(&settings());
     let first_lock = a.lock("l").await.unwrap();
     let lease = b.lease(LONG).await.unwrap();
     // The first future is dropped before its key is put. The second future is dropped while it waits.
@@ -97,7 +96,7 @@ pub(crate) async fn lock_future_dropped_leaves_no_queue_key<E: Engine>() {
 }
 
 pub(crate) async fn election_leader_resigns_and_next_candidate_leads<E: Engine>() {
-    let [a, b, c] = cluster::<E>(&LocalNetwork::new());
+    let [a, b, c] = start::<E>(&settings());
     let mut leaders = c.observe_leader("e");
     assert_eq!(leaders.next().await.unwrap(), None);
     let first = a.elect("e", "a").await.unwrap();
@@ -116,7 +115,7 @@ pub(crate) async fn election_leader_resigns_and_next_candidate_leads<E: Engine>(
 }
 
 pub(crate) async fn lease_renewed_outlives_its_ttl<E: Engine>() {
-    let [a, b, _c] = cluster::<E>(&LocalNetwork::new());
+    let [a, b, _c] = start::<E>(&settings());
     // An overloaded machine may lose a short lease. Retry with a new lease.
     loop {
         let lease = a.lease(SHORT).await.unwrap();
@@ -135,7 +134,7 @@ pub(crate) async fn lease_renewed_outlives_its_ttl<E: Engine>() {
 }
 
 pub(crate) async fn lock_with_deleted_key_is_lost<E: Engine>() {
-    let [a, b, _c] = cluster::<E>(&LocalNetwork::new());
+    let [a, b, _c] = start::<E>(&settings());
     let lock = a.lock("l").await.unwrap();
     let ((), deleted) = tokio::join!(lock.lost(), b.delete(KeyRange::prefix("l/")));
     assert_eq!(deleted.unwrap(), 1);

@@ -5,14 +5,11 @@
 mod guards;
 mod members;
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use quorate::engine::Engine;
-use quorate::local::{LocalNetwork, MemoryLog};
-use quorate::storage::LogStorage;
 use quorate_coordination::{Coordination, KeyRange, RangeQuery, Store};
-use tokio::time::{sleep, timeout};
+use tests::ClusterSetup;
+use tests::wait::eventually;
 
 /// Generates a test for each listed function and each engine, with a timeout of 2 minutes.
 macro_rules! on_every_engine {
@@ -25,7 +22,7 @@ macro_rules! on_every_engine {
         mod $name {
             $($(#[test]
             fn $test() {
-                super::run(super::$module::$test::<$engine>());
+                tests::in_time(120, super::$module::$test::<$engine>());
             })+)+
         }
     };
@@ -49,25 +46,17 @@ on_every_engine! {
     }
 }
 
-fn run(test: impl Future<Output = ()>) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(async { timeout(Duration::from_secs(120), test).await.expect("the test timed out") });
+fn settings<E>() -> ClusterSetup<E> {
+    ClusterSetup::new("settings", 1..=3)
 }
 
-/// Starts node `id` of a 3-node cluster.
-fn start<E: Engine>(network: &LocalNetwork, id: u64, log: impl LogStorage) -> node::Node<Store> {
-    let node = node::Node::builder("settings", id, [1, 2, 3], Store::default()).engine::<E>();
-    node.storage(log).transport(network.transport(id)).start().unwrap()
-}
-
-fn cluster<E: Engine>(network: &LocalNetwork) -> [Coordination; 3] {
-    [1, 2, 3].map(|id| Coordination::new(start::<E>(network, id, MemoryLog::new())).unwrap())
+fn start<E: Engine>(setup: &ClusterSetup<E>) -> [Coordination; 3] {
+    setup.start(Store::default).into_nodes().map(|node| Coordination::new(node).unwrap())
 }
 
 /// Waits until exactly `count` keys start with `prefix`.
 async fn until_count(coordination: &Coordination, prefix: impl Into<Bytes>, count: u64) {
     let all = RangeQuery::new(KeyRange::prefix(prefix));
-    while coordination.range(all.clone()).await.unwrap().count != count {
-        sleep(Duration::from_millis(10)).await;
-    }
+    let has_count = async || coordination.range(all.clone()).await.unwrap().count == count;
+    eventually("the number of keys", has_count).await;
 }

@@ -1,18 +1,16 @@
 //! Tests of requests on leaders and followers, and across restarts.
 
-use quorate::FileLog;
-use quorate::config::FileLogConfig;
 use quorate::engine::Engine;
-use quorate::local::{LocalNetwork, MemoryLog};
-use quorate::storage::LogStorage;
 use quorate_coordination::{
-    Command, Condition, Coordination, Done, Error, KeyRange, Put, RangeQuery, Refusal, Revision, Transaction,
+    Command, Condition, Coordination, Done, Error, KeyRange, Put, RangeQuery, Refusal, Revision, Store,
+    Transaction,
 };
+use tests::wait::eventually;
 
-use crate::{cluster, start, until_count};
+use crate::{settings, start, until_count};
 
 pub(crate) async fn requests_on_any_member_succeed<E: Engine>() {
-    let [a, b, c] = cluster::<E>(&LocalNetwork::new());
+    let [a, b, c] = start::<E>(&settings());
     let mut changes = c.watch(KeyRange::prefix("k"), None).await.unwrap();
     let mut value = a.observe("k1");
     assert_eq!(value.next().await.unwrap(), None);
@@ -35,20 +33,14 @@ pub(crate) async fn requests_on_any_member_succeed<E: Engine>() {
     assert_eq!(future, Err(Error::Refused(Refusal::Future { asked: Revision(9), newest: Revision(5) })));
 }
 
-fn log(directory: &std::path::Path) -> impl LogStorage + use<> {
-    FileLog::open_with_config(directory, FileLogConfig::default().segment_bytes(1 << 20)).unwrap()
-}
-
 pub(crate) async fn watch_on_restarted_member_misses_no_change<E: Engine>() {
-    let (network, directory) = (LocalNetwork::new(), tempfile::tempdir().unwrap());
-    let [b, c] = [2, 3].map(|id| start::<E>(&network, id, MemoryLog::new()));
-    let [b, _c] = [b, c].map(|node| Coordination::new(node).unwrap());
-    let a = start::<E>(&network, 1, log(directory.path()));
-    let first = Coordination::new(a.clone()).unwrap().put("a", "1").await.unwrap();
-    a.shutdown().await;
-    drop(a);
+    let mut cluster = settings::<E>().on_files().start(Store::default);
+    let [b, _c] = [2, 3].map(|id| Coordination::new(cluster.node(id).clone()).unwrap());
+    let first = Coordination::new(cluster.node(1).clone()).unwrap().put("a", "1").await.unwrap();
+    cluster.stop(1).await;
     b.put("a", "2").await.unwrap();
-    let a = Coordination::new(start::<E>(&network, 1, log(directory.path()))).unwrap();
+    cluster.start(1);
+    let a = Coordination::new(cluster.node(1).clone()).unwrap();
     let mut changes = a.watch("a", Some(first)).await.unwrap();
     let mut values = Vec::new();
     while values.len() < 2 {
@@ -60,7 +52,7 @@ pub(crate) async fn watch_on_restarted_member_misses_no_change<E: Engine>() {
 }
 
 pub(crate) async fn watch_on_stopped_member_returns_error<E: Engine>() {
-    let [a, _b, _c] = cluster::<E>(&LocalNetwork::new());
+    let [a, _b, _c] = start::<E>(&settings());
     let mut changes = a.watch("a", None).await.unwrap();
     let (stopped, ()) = tokio::join!(changes.next(), a.node().shutdown());
     let error = stopped.unwrap_err();
@@ -69,18 +61,14 @@ pub(crate) async fn watch_on_stopped_member_returns_error<E: Engine>() {
 }
 
 pub(crate) async fn lease_expires_when_only_a_follower_ticks<E: Engine>() {
-    let network = LocalNetwork::new();
-    let nodes = [1, 2, 3].map(|id| start::<E>(&network, id, MemoryLog::new()));
+    let nodes: [_; 3] = settings::<E>().start(Store::default).into_nodes();
     while nodes[0].propose(Command::Tick).await.is_err() {}
     let leader = nodes[0].known_leader();
     let other = nodes.iter().find(|node| Some(node.id()) != leader).unwrap();
     let other = Coordination::new(other.clone()).unwrap();
     // On an overloaded machine the outcome may be unknown. A duplicate grant is harmless here.
-    let granted = loop {
-        if let Ok(granted) = other.node().propose(Command::Grant { lease: None, ttl_seconds: 2 }).await {
-            break granted;
-        }
-    };
+    let grant = async || other.node().propose(Command::Grant { lease: None, ttl_seconds: 2 }).await;
+    let granted = eventually("a grant", grant).await;
     let Ok(Done::Granted { lease, .. }) = granted else { panic!("{granted:?}") };
     let put = Transaction::new().then(Put::new("a", "1").lease(lease));
     while let Err(error) = other.transaction(put.clone()).await {

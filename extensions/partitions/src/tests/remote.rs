@@ -1,13 +1,11 @@
 //! Remote clients on real sockets, with hosts in this process.
 
-#[allow(dead_code, unreachable_pub, reason = "shared with other tests")]
-#[path = "../../../../tests/support/authority.rs"]
-mod authority;
-
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
+use ::tests::authority::Authority;
+use ::tests::wait::Wait;
 use bytes::Bytes;
 use client::{
     AdminClient, ClientAccess, ClientCredentials, ClientListener, ClientListenerConfig, ClientTls, Endpoint,
@@ -20,7 +18,6 @@ use quorate::Raft;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
-use self::authority::Authority;
 use super::actors::all_keys;
 use super::table::{Append, Lookup, Table};
 use crate::remote::protocol::{Operation, Request, Response};
@@ -30,6 +27,7 @@ use crate::{Error, Key, KeyRange, Map, Partitions, PartitionsAdmin, RemoteConfig
 /// A timeout that does not expire even on a slow machine.
 const LONG: Duration = Duration::from_secs(200);
 const POLL: Duration = Duration::from_millis(20);
+const WAIT: Wait = Wait { timeout: LONG, interval: POLL };
 
 struct Member {
     host: Host<(), Raft>,
@@ -79,15 +77,6 @@ impl Cluster {
     }
 }
 
-async fn wait_until(holds: impl Fn() -> bool) {
-    let waiting = async {
-        while !holds() {
-            sleep(POLL).await;
-        }
-    };
-    timeout(LONG, waiting).await.expect("the condition becomes true");
-}
-
 /// Retries an idempotent change, because a slow machine may hold an election at any time.
 async fn retry(change: impl AsyncFn() -> Result<(), Error>) {
     while let Err(error) = change().await {
@@ -124,14 +113,14 @@ async fn remote_counters_across_splits_moves_and_kills_count_once() {
     };
     let progress = async || {
         let before = written.load(Relaxed);
-        wait_until(|| written.load(Relaxed) > before + 16).await;
+        WAIT.until("more writes", async || written.load(Relaxed) > before + 16).await;
     };
     let operate = async {
         let operator = cluster.members[&2].partitions.clone();
         retry(async || operator.split("e").await).await;
         cluster.start_host(4).await;
         retry(async || operator.add_host(4, "").await).await;
-        wait_until(|| client.reachable_hosts().len() == 4).await;
+        WAIT.until("the client reaches the hosts", async || client.reachable_hosts().len() == 4).await;
         // A closed listener breaks its connections, whose commands are in flight.
         for id in [2, 3, 4] {
             progress().await;
@@ -141,7 +130,7 @@ async fn remote_counters_across_splits_moves_and_kills_count_once() {
         retry(async || operator.split("m").await).await;
         // Host 1 is the only address that the client was given.
         let Member { host, listener, .. } = cluster.members.remove(&1).unwrap();
-        wait_until(|| client.reachable_hosts().len() == 4).await;
+        WAIT.until("the client reaches the hosts", async || client.reachable_hosts().len() == 4).await;
         host.shutdown().await;
         progress().await;
         retry(async || operator.drain(1).await).await;
@@ -150,8 +139,10 @@ async fn remote_counters_across_splits_moves_and_kills_count_once() {
         retry(async || operator.remove_host(1).await).await;
         drop(listener);
         progress().await;
-        wait_until(|| client.reachable_hosts() == [2, 3, 4].map(NodeId) && client.map().hosts().count() == 3)
-            .await;
+        WAIT.until("the client forgets host 1", async || {
+            client.reachable_hosts() == [2, 3, 4].map(NodeId) && client.map().hosts().count() == 3
+        })
+        .await;
         is_over.store(true, Relaxed);
     };
     let (expected, ()) = join(join_all(all_keys().step_by(2).map(count)), operate).await;
@@ -185,7 +176,7 @@ async fn remote_client_with_tls_has_permission_of_its_credential() {
     assert_eq!((writer.propose(append(3)).await, operator.propose(append(4)).await), (Ok(0), Ok(1)));
     assert_eq!(reader.query(Lookup::Last("a".into())).await.unwrap()[&Key::from("a")], [4]);
     reader.query_stale(Lookup::Last("a".into())).await.unwrap();
-    wait_until(|| reader.reachable_hosts().len() == 3).await;
+    WAIT.until("the reader reaches the hosts", async || reader.reachable_hosts().len() == 3).await;
 
     assert_refused(cluster.connect(with_secret(3)).await, "does not accept the client's secret");
     assert_refused(cluster.connect(tls.clone().into()).await, "asks for a secret or a certificate");
@@ -267,7 +258,10 @@ async fn host_refuses_unknown_requests_and_other_clusters() {
     }
 
     let cluster_id = |cluster: &Cluster| cluster.members[&1].partitions.context().map_replica().cluster_id();
-    wait_until(|| cluster_id(&cluster).is_some() && cluster_id(&other).is_some()).await;
+    WAIT.until("both clusters have IDs", async || {
+        cluster_id(&cluster).is_some() && cluster_id(&other).is_some()
+    })
+    .await;
     let client = ExtensionClient::new("table", [cluster.address(1)], ClientCredentials::default());
     for operation in [Operation::Addresses, Operation::Describe { known_epoch: 0 }] {
         let request = Request { cluster: cluster_id(&other), group: None, operation };
