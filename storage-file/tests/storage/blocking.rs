@@ -2,7 +2,7 @@
 
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Condvar, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use consensus_api::{Index, LogReader, LogStorage, Op, WriteSeq};
 use quorate_storage_file::FileLog;
@@ -11,6 +11,7 @@ use quorate_storage_file::faulty::Operation;
 use quorate_storage_file::simulated::SimulatedDisk;
 
 use crate::harness::*;
+use crate::wait::eventually_blocking;
 
 /// Blocks threads while it is closed. Clones share the state.
 #[derive(Clone, Default)]
@@ -75,9 +76,7 @@ fn open_gated(disk: &SimulatedDisk, gate: &Gate) -> FileLog {
     let directory = gates.wrap(disk);
     let config = threaded_config().segment_bytes(2 << 20);
     let (log, _) = open_in(directory, config).unwrap();
-    while disk.bytes(segment(3)).is_none() {
-        std::thread::sleep(Duration::from_millis(1));
-    }
+    eventually_blocking("the next segment", || disk.bytes(segment(3)).is_some());
     // `latest` runs on the same background thread as the sealing, and after it.
     assert!(block_on(log.snapshots().latest()).unwrap().is_none());
     log
@@ -145,11 +144,7 @@ fn stalled_reader_gets_original_entries_despite_recycling() {
             write(&mut log, index, ops.into_iter().collect());
         }
         // Segments are removed in the background.
-        let begun = Instant::now();
-        while segments(&disk).len() >= 12 {
-            assert!(begun.elapsed() < Duration::from_secs(60), "{:?}", disk.names(DIRECTORY));
-            std::thread::sleep(Duration::from_millis(1));
-        }
+        eventually_blocking("segments are removed", || segments(&disk).len() < 12);
         gates.reads.open();
         let expected: Vec<_> = (first_index..first_index + 9).map(|index| entry(index, 1, 500)).collect();
         assert_eq!(read.recv_timeout(Duration::from_secs(60)).unwrap().unwrap(), expected);

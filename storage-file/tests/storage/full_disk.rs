@@ -12,6 +12,7 @@ use quorate_storage_file::simulated::SimulatedDisk;
 use quorate_storage_file::{FileLog, FileLogConfig};
 
 use crate::harness::*;
+use crate::wait::eventually_blocking;
 
 fn one_entry_batch(index: u64) -> Batch {
     put([entry(index, 1, 500)])
@@ -138,9 +139,7 @@ fn threaded_log_resumes_when_space_returns() {
     for index in 1..=200 {
         log.submit(WriteSeq(index), one_entry_batch(index)).unwrap();
     }
-    while log.room() == DiskSpace::Ample {
-        std::thread::sleep(Duration::from_millis(1));
-    }
+    eventually_blocking("the disk is full", || log.room() != DiskSpace::Ample);
     plan.set_room(None);
     while durable(&mut log).unwrap() < WriteSeq(200) {}
     drop(log);
@@ -309,9 +308,7 @@ fn full_tmpfs_delays_writes_until_space_returns() {
     }
     std::fs::remove_file(&ballast).unwrap();
     while is_waiting && durable(&mut log).unwrap() < WriteSeq(last + 1) {}
-    while log.room() != DiskSpace::Ample {
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    eventually_blocking("the disk has space", || log.room() == DiskSpace::Ample);
     for index in last + 1..last + 400 {
         write(&mut log, index + 1, one_entry_batch(index));
     }

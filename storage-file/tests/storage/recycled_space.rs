@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::sync::{Mutex, mpsc};
 use std::task::Poll;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use consensus_api::{Batch, DiskSpace, LogStorage, StorageError, WriteSeq};
 use quorate_storage_file::FileLog;
@@ -12,6 +12,7 @@ use quorate_storage_file::simulated::SimulatedDisk;
 
 use crate::harness::*;
 use crate::snapshots;
+use crate::wait::eventually_blocking;
 
 /// A log with 4 recycled files, on a full disk.
 struct FullDisk {
@@ -179,12 +180,8 @@ fn idle_log_reports_freed_space_after_late_full_disk() {
     let (log, _) = open_faulty(&disk, &plan, threaded_config()).unwrap();
     // Let the writer thread write the end marker and go to sleep. If the thread is slower, the test only covers less.
     std::thread::sleep(Duration::from_millis(200));
-    let begun = Instant::now();
     let wait_for = |is_ample: bool| {
-        while (log.room() == DiskSpace::Ample) != is_ample {
-            assert!(begun.elapsed() < Duration::from_secs(60), "disk space stays {:?}", log.room());
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        eventually_blocking("the disk space changes", || (log.room() == DiskSpace::Ample) == is_ample);
     };
     plan.set_room(Some(0));
     drop(release);

@@ -9,6 +9,7 @@ use quorate_storage_file::faulty::{FaultPlan, Operation};
 use quorate_storage_file::simulated::SimulatedDisk;
 
 use crate::harness::*;
+use crate::wait::eventually_blocking;
 
 /// Simulates a member in a crash loop, or a member that is restarted every night.
 #[test]
@@ -85,10 +86,7 @@ fn idle_log_preallocates_only_after_startup_phase() {
     let began = Instant::now();
     let (disk, mut log) = new_log(35, threaded_config().segment_bytes(16 << 20));
     write_entries(&mut log, 1..=1, 50);
-    while !segments(&disk).contains(&segment(3)) {
-        assert!(began.elapsed() < Duration::from_secs(60), "the next segment is never filled");
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    eventually_blocking("the next segment is filled", || segments(&disk).contains(&segment(3)));
     assert!(
         began.elapsed() >= Duration::from_millis(500),
         "the next segment was filled during the startup phase"

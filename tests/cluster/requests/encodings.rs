@@ -4,7 +4,6 @@ use quorate::engine::Engine;
 use quorate::machine::Index;
 use quorate::{ApplyContext, Error, Queryable, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
-
 use tests::lone_node;
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]

@@ -6,7 +6,6 @@ use quorate::engine::Engine;
 use quorate::{ApplyContext, StateMachine, snapshot_with_serde};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-
 use tests::stop;
 
 use super::on_files;

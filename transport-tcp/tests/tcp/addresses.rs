@@ -14,6 +14,7 @@ use tokio::time::sleep;
 
 use crate::captured_log::lines_with;
 use crate::member::{Member, config, frame, identity, listen};
+use crate::wait::eventually;
 
 #[tokio::test]
 async fn ipv6_peers_connect() {
@@ -71,9 +72,7 @@ async fn unknown_host_name_is_logged_once() {
     let mut a = Member::attach(tcp.with_resolver(MockResolver::default()), &identity(1));
     a.until(&TransportEvent::Unreachable(NodeId(2))).await;
     let lines = || lines_with(&["peer is unreachable", NAME]);
-    while lines() == 0 {
-        sleep(Duration::from_millis(5)).await;
-    }
+    eventually("the log line", async || lines() > 0).await;
     sleep(Duration::from_millis(300)).await;
     assert_eq!(lines(), 1);
     let shown = a.tcp.peers().remove(0).refusal.unwrap();

@@ -10,6 +10,7 @@ use tokio::net::TcpSocket;
 use crate::captured_log::lines_with;
 use crate::member::{Member, config, frame, identity, listen};
 use crate::raw_peer::{HELLO, REFUSAL, RawFrame, RawPeer, hello};
+use crate::wait::Wait;
 
 const TIMES: usize = 30;
 
@@ -42,11 +43,8 @@ async fn refusal_by_peer_that_no_longer_listens_leaves_the_status() {
     let is_shown = || a.tcp.peers()[0].refusal.as_ref().is_some_and(|it| it.kind == PeerRefusalKind::Cluster);
     assert!(is_shown());
     drop(b);
-    let begun = Instant::now();
-    while is_shown() {
-        assert!(begun.elapsed() < Duration::from_secs(30), "the status still shows the refusal");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    let wait = Wait { timeout: Duration::from_secs(30), ..Wait::DEFAULT };
+    wait.until("the status drops the refusal", async || !is_shown()).await;
 }
 
 #[tokio::test]

@@ -21,3 +21,6 @@ mod raw_peer;
 mod reconnects;
 mod secrets;
 mod streams;
+#[allow(dead_code, unreachable_pub, reason = "shared with other tests")]
+#[path = "../../../tests/support/wait.rs"]
+mod wait;

@@ -12,7 +12,9 @@ use consensus_api::{
 };
 use quorate_transport_tcp::{Listener, Tcp, TcpConfig};
 use tokio::net::{TcpListener, TcpSocket};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
+
+use crate::wait::eventually;
 
 /// Generous timeout, which only a failing test reaches.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -138,9 +140,7 @@ impl Member {
 
     /// Waits until the connection to the first peer is open.
     pub(crate) async fn until_open(&self) {
-        while self.tcp.peers()[0].reach != ConnectionState::Open {
-            sleep(Duration::from_millis(1)).await;
-        }
+        eventually("the connection opens", async || self.tcp.peers()[0].reach == ConnectionState::Open).await;
     }
 
     /// Returns the next frame, and discards other events.

@@ -7,6 +7,7 @@ use quorate_transport_tcp::Tcp;
 
 use crate::captured_log::lines_with;
 use crate::member::{Member, config, dead_address, frame, identity, listen};
+use crate::wait::eventually;
 
 /// The log has the address that node 2 had before all machines moved. Node 1 is configured with the current address.
 #[tokio::test]
@@ -94,9 +95,7 @@ async fn peer_outage_and_recovery_are_logged_once() {
     let config = config().idle_timeout(Duration::from_millis(100));
     let mut a = Member::start(a, &identity(1), &[(2, dead_at)], config.clone());
     let lines = |text: &str| lines_with(&[text, &dead_at.to_string()]);
-    while a.tcp.peers()[0].refusal.is_none() {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    eventually("a refusal", async || a.tcp.peers()[0].refusal.is_some()).await;
     let shown = a.tcp.peers().remove(0);
     let why = shown.refusal.unwrap();
     assert_eq!((shown.reach, why.kind), (ConnectionState::Closed, PeerRefusalKind::OutOfReach));
