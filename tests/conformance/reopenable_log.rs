@@ -11,7 +11,7 @@ use quorate::machine::Index;
 use quorate::runtime::StoreId;
 use quorate::storage::{Identity, LogReader, LogStorage, Recovered, SnapshotStorage, StorageError};
 
-use crate::broken::snapshots::{SnapshotFlaw, StoredSnapshots};
+use crate::conformance::broken::snapshots::{SnapshotFlaw, StoredSnapshots};
 
 /// A deliberate bug in a [`ReopenableLog`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -258,5 +258,5 @@ fn log_without_flaw_conforms() {
     };
     assert_eq!(testkit::conformance::log_storage::all(fresh), Ok(()));
     assert_eq!(testkit::conformance::snapshot_storage::all(fresh), Ok(()));
-    assert_eq!(crate::broken::crashes_of(Flaw::None), Ok(()));
+    assert_eq!(super::broken::crashes_of(Flaw::None), Ok(()));
 }

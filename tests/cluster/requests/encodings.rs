@@ -4,8 +4,7 @@ use quorate::engine::Engine;
 use quorate::machine::Index;
 use quorate::{ApplyContext, Error, Queryable, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
-
-use tests::nodes::lone_node;
+use tests::lone_node;
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 struct Delete {
