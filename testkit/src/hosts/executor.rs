@@ -6,8 +6,11 @@ use std::panic;
 use std::sync::Once;
 use std::task::{Poll, Waker};
 
-use crate::shared::Shared;
+use futures::future::BoxFuture;
 use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::task::JoinHandle;
+
+use crate::shared::Shared;
 
 /// Number of clock reads in one poll at which a process counts as busy-waiting. Time does not advance within a poll.
 const CLOCK_READS_MAX: u64 = 5_000_000;
@@ -57,6 +60,12 @@ impl Executor {
 
     pub(super) fn handle(&self) -> &Handle {
         self.runtime.handle()
+    }
+
+    /// Spawns a task. The task is boxed, because tokio compiles its code for tasks again for each
+    /// type of future, and a test suite has hundreds of these types.
+    pub(super) fn spawn(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
+        self.runtime.spawn(task)
     }
 
     /// Returns whether a task was woken since the last poll. A wake-up from outside the runtime goes to the runtime's global queue.

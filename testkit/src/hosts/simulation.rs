@@ -217,7 +217,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         let result = Shared::new(None);
         let handle = self.machine(node.into()).running.as_ref().map(|running| {
             let (app, process, result) = (running.app.clone(), running.process.clone(), result.clone());
-            running.executor.handle().spawn(async move {
+            running.executor.spawn(Box::pin(async move {
                 let app = loop {
                     let started = app.lock().clone();
                     match started {
@@ -227,7 +227,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
                 };
                 let done = work(app, process).await;
                 *result.lock() = Some(done);
-            })
+            }))
         });
         Task { result, handle }
     }
@@ -280,12 +280,12 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         let transport = SimulatedTransport { sockets, node, incarnation };
         let starting = machine.installation.boot(process.clone(), transport, &setup);
         let (exiting_process, started) = (process.clone(), app.clone());
-        tokio::spawn(async move {
+        executor.spawn(Box::pin(async move {
             match async { starting?.await }.await {
                 Ok(app) => *started.lock() = Some(app),
                 Err(error) => exiting_process.exit(format_args!("the program cannot start: {error}")),
             }
-        });
+        }));
         drop(runtime_guard);
         machine.running =
             Some(Running { process, app, executor, paused_until: Duration::ZERO, pending_crash: None });
