@@ -43,6 +43,7 @@ mod model;
 pub mod protocol;
 mod random;
 pub mod recording;
+mod seeds;
 pub mod service;
 mod shared;
 pub mod simulator;
@@ -50,3 +51,4 @@ pub mod transcript;
 pub mod workbench;
 
 pub use random::Random;
+pub use seeds::requested_seeds;

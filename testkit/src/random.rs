@@ -43,6 +43,11 @@ impl Random {
         odds != 0 && self.below(odds) == 0
     }
 
+    /// Returns one of `values`. A value that is listed several times is more likely.
+    pub(crate) fn choose<T: Copy, const N: usize>(&mut self, values: [T; N]) -> T {
+        values[self.below(N as u64) as usize]
+    }
+
     /// Returns a random element, or `None` if the slice is empty.
     pub fn pick<'a, T>(&mut self, from: &'a [T]) -> Option<&'a T> {
         from.get(self.below(from.len() as u64) as usize)

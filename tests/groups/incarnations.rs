@@ -6,9 +6,9 @@ use std::ops::Range;
 
 use quorate::engine::Engine;
 use testkit::incarnations::{Failed, Plan, Report, run};
+use testkit::requested_seeds;
 
 use crate::files::Files;
-use crate::seeds::seeds;
 
 /// The coverage marks that a large sample must hit.
 const EVENTS: [&str; 12] = [
@@ -39,7 +39,7 @@ fn run_seed<E: Engine>(seed: u64) -> Result<Report, Failed> {
 /// Runs the seeds in `sample`, unless `QUORATE_SEEDS` is set. Returns the coverage marks that were hit.
 fn sample<E: Engine>(sample: Range<u64>) -> BTreeSet<&'static str> {
     let (mut events, mut failed) = (BTreeSet::new(), Vec::new());
-    for seed in seeds().unwrap_or(sample) {
+    for seed in requested_seeds().unwrap_or(sample) {
         match run_seed::<E>(seed) {
             Ok(report) => events.extend(report.counts.into_keys()),
             Err(Failed { property, .. }) => failed.push((seed, property)),
@@ -57,7 +57,7 @@ fn properties_in_sample_with_every_fault_hold<E: Engine>() {
     let events = sample::<E>(3..100);
     let expected = EVENTS.iter().chain(WITH_CHANGES.iter().filter(|_| E::CAPABILITIES.membership_change));
     let absent: Vec<_> = expected.filter(|event| !events.contains(*event)).collect();
-    assert!(absent.is_empty() || seeds().is_some(), "these events never occurred: {absent:?}");
+    assert!(absent.is_empty() || requested_seeds().is_some(), "these events never occurred: {absent:?}");
 }
 
 fn same_seed_gives_same_result<E: Engine>() {

@@ -44,10 +44,9 @@ impl<E: Engine> Cluster<E> {
         setup.disk_delay = Duration::from_micros(500)..=ms(1);
         let boot = move |Boot { process, storage, transport }| -> Result<_, BootError> {
             let id = process.id();
-            let host =
-                Host::<()>::builder("placement", id).storage(storage).transport(transport).engine::<E>();
             let config = configs[id.0 as usize - 1].clone();
-            let host = host.clock(process.clock()).group_config(config).simulated(process.seed()).start()?;
+            let builder = process.host_builder("placement", storage, transport);
+            let host = builder.engine::<E>().group_config(config).start()?;
             let group = host.group(GROUP, 1..=configs.len() as u64, Sum::default());
             let node = group.engine_options(options(id)).start()?;
             Ok((host, node))

@@ -15,19 +15,13 @@ use std::time::Duration;
 use quorate::engine::Engine;
 use testkit::groups::{Failed, Plan, Property, Report, absent, run, run_recorded, shrink};
 use testkit::recording::Recording;
+use testkit::requested_seeds;
 
 use crate::files::Files;
 use crate::options;
 
 /// Maximum number of runs for shrinking one seed.
 const SHRINK_RUNS_MAX: u64 = 200;
-
-/// Returns the range in `QUORATE_SEEDS`, if the variable is set.
-pub(crate) fn seeds() -> Option<Range<u64>> {
-    let range = std::env::var("QUORATE_SEEDS").ok()?;
-    let (first, end) = range.split_once("..").unwrap_or(("0", &range));
-    Some(first.parse().unwrap()..end.parse().unwrap())
-}
 
 fn plan(seed: u64) -> Plan {
     let mut plan = Plan::drawn(seed);
@@ -66,7 +60,7 @@ fn large_sample_covers_replica_replacement<E: Engine>() {
 /// Runs `default_seeds`, unless `QUORATE_SEEDS` is set. The default seeds must hit all coverage marks.
 fn sample<E: Engine>(default_seeds: Range<u64>, is_large: bool) {
     let (mut counts, mut simulated, mut failures) = (BTreeMap::<_, u64>::new(), Duration::ZERO, Vec::new());
-    for seed in seeds().unwrap_or(default_seeds) {
+    for seed in requested_seeds().unwrap_or(default_seeds) {
         match run_plan::<E>(&plan(seed)) {
             Ok(report) => {
                 simulated += report.simulated;
@@ -87,7 +81,7 @@ fn sample<E: Engine>(default_seeds: Range<u64>, is_large: bool) {
         E::NAME
     );
     let absent = absent(&counts, E::CAPABILITIES, is_large);
-    assert!(absent.is_empty() || seeds().is_some(), "coverage marks without a hit: {absent:?}");
+    assert!(absent.is_empty() || requested_seeds().is_some(), "coverage marks without a hit: {absent:?}");
 }
 
 #[test]
@@ -101,7 +95,7 @@ fn drawn_plans_have_1_to_64_groups_and_mostly_few() {
 }
 
 fn same_seed_gives_same_report<E: Engine>() {
-    for seed in seeds().unwrap_or(1..2) {
+    for seed in requested_seeds().unwrap_or(1..2) {
         assert_eq!(run_plan::<E>(&plan(seed)).unwrap(), run_plan::<E>(&plan(seed)).unwrap(), "seed {seed}");
     }
 }

@@ -7,7 +7,7 @@ use consensus_api::{Engine, GroupId};
 use node::ReadLevel;
 
 use super::cluster::Cluster;
-use super::plan::{Plan, one_of};
+use super::plan::Plan;
 use super::property::Property;
 use crate::Random;
 use crate::hosts::{Disk, Fault};
@@ -81,9 +81,9 @@ struct LoadPeriod {
 
 impl LoadPeriod {
     fn drawn(now: Duration, rng: &mut Random) -> Self {
-        let (odds, millis_max) = one_of(rng, [(0, 4000), (0, 15_000), (1, 500), (4, 2000), (50, 6000)]);
+        let (odds, millis_max) = rng.choose([(0, 4000), (0, 15_000), (1, 500), (4, 2000), (50, 6000)]);
         let until = now + Duration::from_millis(rng.below(millis_max));
-        Self { until, odds, padding_bytes_max: one_of(rng, [8, 300, 3000]) }
+        Self { until, odds, padding_bytes_max: rng.choose([8, 300, 3000]) }
     }
 }
 
@@ -132,7 +132,7 @@ impl<E: Engine> Cluster<E> {
                 }
                 // Some faults follow each other closely.
                 let micros =
-                    faults.below(self.plan.gap.as_micros() as u64 * 5 / 2) >> one_of(faults, [0, 0, 0, 0, 5]);
+                    faults.below(self.plan.gap.as_micros() as u64 * 5 / 2) >> faults.choose([0, 0, 0, 0, 5]);
                 fault_at = now
                     + if is_long { self.timeout * LASTING_TIMEOUTS } else { Duration::from_micros(micros) };
                 if is_long && faults.one_in(2) {
@@ -148,7 +148,7 @@ impl<E: Engine> Cluster<E> {
     fn request(&mut self, group: GroupId, period: LoadPeriod, rng: &mut Random) {
         let members = self.members(group);
         let Some(&node) = rng.pick(&members) else { return };
-        let level = one_of(rng, [None, None, Some(ReadLevel::Linearizable), Some(ReadLevel::Lease)]);
+        let level = rng.choose([None, None, Some(ReadLevel::Linearizable), Some(ReadLevel::Lease)]);
         let bytes = rng.below(period.padding_bytes_max) as usize;
         let wait = Duration::from_micros(rng.below(self.plan.look_every.as_micros() as u64));
         self.simulation.spawn(node, move |service, process| async move {

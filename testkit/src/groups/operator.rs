@@ -69,8 +69,7 @@ impl<E: Engine> Cluster<E> {
         } else {
             without_heartbeats.insert(node)
         };
-        self.simulation.kill(node);
-        self.simulation.start(node);
+        self.simulation.restart(node);
     }
 
     /// Starts a leadership transfer, requested at the replica on `node`.
@@ -160,8 +159,7 @@ impl<E: Engine> Cluster<E> {
                     .into_iter()
                     .filter(|_| rng.one_in(2))
                     .for_each(|group| self.hold(node, group, duration));
-                self.simulation.kill(node);
-                self.simulation.start(node);
+                self.simulation.restart(node);
             }
             GroupFault::Version => self.restart_as(node, !rng.one_in(3)),
             GroupFault::Replace | GroupFault::Lose => {

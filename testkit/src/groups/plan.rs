@@ -100,7 +100,7 @@ impl Plan {
     /// Each plan enables only some kinds of faults, so that bugs that need fault-free periods can show.
     pub fn drawn(seed: u64) -> Self {
         let rng = &mut Random::new(seed).stream("plan", 0);
-        let nodes = one_of(rng, [3, 3, 4, 5]);
+        let nodes = rng.choose([3, 3, 4, 5]);
         let mut plan = Self::quiet(seed, nodes, 0);
         let first = u32::from(!rng.one_in(3));
         for group in first..first + draw_group_count(rng) {
@@ -112,16 +112,16 @@ impl Plan {
         if plan.group_faults.contains(&GroupFault::Version) {
             plan.restless = (1..=nodes).map(NodeId).filter(|_| rng.one_in(2)).collect();
         }
-        plan.gap = Duration::from_millis(one_of(rng, [200, 600, 2000]));
-        plan.setup.fault_duration_max = Duration::from_secs(one_of(rng, [2, 6, 15]));
-        plan.setup.drift_ppm_max = one_of(rng, [100, 20_000]);
-        let slowest = Duration::from_millis(one_of(rng, [2, 10, 30]));
+        plan.gap = Duration::from_millis(rng.choose([200, 600, 2000]));
+        plan.setup.fault_duration_max = Duration::from_secs(rng.choose([2, 6, 15]));
+        plan.setup.drift_ppm_max = rng.choose([100, 20_000]);
+        let slowest = Duration::from_millis(rng.choose([2, 10, 30]));
         plan.setup.disk_delay = Duration::from_micros(100)..=slowest;
         plan.config = NodeConfig::default()
-            .snapshot_every_entries(one_of(rng, [8, 40, 0]))
-            .keep_bytes(one_of(rng, [0, 2 << 10, 1 << 20]))
-            .cache_bytes_max(one_of(rng, [0, 4 << 10, 1 << 20]))
-            .apply_ahead_bytes_max(one_of(rng, [0, 1 << 20]));
+            .snapshot_every_entries(rng.choose([8, 40, 0]))
+            .keep_bytes(rng.choose([0, 2 << 10, 1 << 20]))
+            .cache_bytes_max(rng.choose([0, 4 << 10, 1 << 20]))
+            .apply_ahead_bytes_max(rng.choose([0, 1 << 20]));
         plan
     }
 }
@@ -138,14 +138,10 @@ fn draw_group_count(rng: &mut Random) -> u32 {
     rng.between(low, high) as u32
 }
 
-pub(super) fn one_of<T: Copy, const N: usize>(rng: &mut Random, values: [T; N]) -> T {
-    values[rng.below(N as u64) as usize]
-}
-
 /// Draws the members of a group, usually 3.
 pub(super) fn draw_members(rng: &mut Random, nodes: u64) -> Vec<NodeId> {
     let (mut members, size): (Vec<_>, _) =
-        ((1..=nodes).map(NodeId).collect(), one_of(rng, [1, 2, 3, 3, 3, 3, 3, 4, 5]));
+        ((1..=nodes).map(NodeId).collect(), rng.choose([1, 2, 3, 3, 3, 3, 3, 4, 5]));
     while members.len() > size {
         members.remove(rng.below(members.len() as u64) as usize);
     }

@@ -34,7 +34,7 @@ impl<E: Engine> Cluster<E> {
         }
         self.converge();
         self.await_quiescence();
-        self.simulation.nodes().into_iter().for_each(|node| self.simulation.crash(node));
+        self.simulation.crash_all();
         self.simulation.stop_faults();
         self.converge();
         self.check_histories();

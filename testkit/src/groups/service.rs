@@ -43,15 +43,9 @@ impl<E: Engine> Service<E> {
     ) -> Result<Self, StartError> {
         let quiesces = !auditor.state.lock().without_heartbeats.contains(&process.id());
         let request_deadline = config.request_deadline;
-        let host = Host::<()>::builder("groups", process.id())
-            .storage(Audited { storage, auditor: auditor.clone() })
-            .transport(transport)
-            .engine::<E>()
-            .clock(process.clock())
-            .config(host_config.rests(quiesces))
-            .group_config(config)
-            .simulated(process.seed())
-            .start()?;
+        let storage = Audited { storage, auditor: auditor.clone() };
+        let builder = process.host_builder("groups", storage, transport).engine::<E>();
+        let host = builder.config(host_config.rests(quiesces)).group_config(config).start()?;
         let (replicas, stopping, options) = (Shared::default(), Shared::default(), Shared::new(options));
         let service = Self { host, quiesces, request_deadline, auditor, replicas, stopping, options };
         let groups: Vec<GroupId> = service.auditor.state.lock().groups.keys().copied().collect();

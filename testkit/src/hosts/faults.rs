@@ -68,6 +68,18 @@ impl Fault {
         Self::DiskStall,
         Self::WallJump,
     ];
+
+    /// The kinds of faults that cause no disk error and no wrong wall clock.
+    pub(crate) const BASIC: [Self; 8] = [
+        Self::Crash,
+        Self::Kill,
+        Self::Blackout,
+        Self::Pause,
+        Self::Partition,
+        Self::Cut,
+        Self::Storm,
+        Self::DiskStall,
+    ];
 }
 
 /// Scripted faults. They last until they are undone, or until [`stop_faults`](Self::stop_faults).
@@ -77,9 +89,23 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         self.end(node.into(), End::PowerLoss, None);
     }
 
+    /// Cuts the power of all machines. Each machine stays down until it is [started](Self::start).
+    pub fn crash_all(&mut self) {
+        for node in self.nodes() {
+            self.crash(node);
+        }
+    }
+
     /// Kills a process. The machine stays down until it is [started](Self::start).
     pub fn kill(&mut self, node: impl Into<NodeId>) {
         self.end(node.into(), End::Kill, None);
+    }
+
+    /// Kills a process, and starts it again at once.
+    pub fn restart(&mut self, node: impl Into<NodeId>) {
+        let node = node.into();
+        self.kill(node);
+        self.start(node);
     }
 
     /// Cuts the power of a machine during the disk operation that follows the next `operations` operations, or after 500 ms at the latest.
@@ -280,13 +306,13 @@ impl<A: Clone + Send + 'static> Simulation<A> {
             }
             Fault::Storm => self.inject_network_burst(until),
             Fault::DiskError => {
-                let error = DISK_ERRORS[self.rng.below(DISK_ERRORS.len() as u64) as usize];
+                let error = self.rng.choose(DISK_ERRORS);
                 self.inject_disk_fault_until(node, error, until);
             }
             Fault::DiskFull => drop(self.inject_disk_fault_until(node, DiskFault::StaysFull, until)),
             Fault::DiskStall => self.stall_disk(node, duration),
             Fault::WallJump => {
-                let limit = WALL_JUMP_MILLIS_MAX[self.rng.below(WALL_JUMP_MILLIS_MAX.len() as u64) as usize];
+                let limit = self.rng.choose(WALL_JUMP_MILLIS_MAX);
                 let skew_millis = self.rng.between(0, 2 * limit).cast_signed() - limit.cast_signed();
                 self.set_wall(node, skew_millis, None);
                 self.scheduler.lock().queue.schedule_at(until, Event::WallJumpEnd(node));
@@ -308,7 +334,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
 
     fn inject_network_burst(&mut self, until: Duration) {
         let rng = &mut self.rng;
-        let mut odds = || [0, 2, 5, 20][rng.below(4) as usize];
+        let mut odds = || rng.choose([0, 2, 5, 20]);
         let (lost_one_in, doubled_one_in, late_one_in) = (odds(), odds(), odds());
         let delay = Duration::ZERO..=skewed(rng, Duration::from_millis(100));
         let lateness_max = self.setup.fault_duration_max;

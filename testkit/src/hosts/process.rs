@@ -7,6 +7,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use consensus_api::{Clock, NodeId};
+use node::{Host, HostBuilder};
 
 use super::clock::SimulatedClock;
 use super::scheduler::Scheduler;
@@ -63,6 +64,13 @@ impl Process {
     /// Returns the clocks of the process.
     pub fn clock(&self) -> SimulatedClock {
         self.clock.clone()
+    }
+
+    /// Returns a builder for the host of this process. The host uses the clocks and the seed of the
+    /// process, and starts no thread, so its runs are deterministic.
+    pub fn host_builder<G, T>(&self, cluster: &str, storage: G, transport: T) -> HostBuilder<(), (), G, T> {
+        let builder = Host::<()>::builder(cluster, self.node).storage(storage).transport(transport);
+        builder.clock(self.clock()).simulated(self.seed())
     }
 
     /// Returns the true time since the start of the simulation, for checkers. It does not advance while the process is polled.

@@ -27,7 +27,7 @@ impl Scenario {
         for _ in 0..INCARNATIONS {
             let mut hosts = self.simulation.nodes();
             hosts.rotate_left(self.rng.below(4) as usize);
-            let (initial, others) = hosts.split_at([1, 2, 3, 3][self.rng.below(4) as usize]);
+            let (initial, others) = hosts.split_at(self.rng.choose([1, 2, 3, 3]));
             // A sole initial member with an old log would simply continue the old group.
             if stale.is_some_and(|stale| initial == [stale]) {
                 self.delete(stale.take());

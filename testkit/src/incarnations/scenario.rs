@@ -20,16 +20,6 @@ const FAULTS_MAX: Duration = Duration::from_secs(5);
 const STEP_TIMEOUT: Duration = Duration::from_secs(90);
 /// Timeout of one attempt, after which the operator retries.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
-const FAULTS: [Fault; 8] = [
-    Fault::Crash,
-    Fault::Kill,
-    Fault::Blackout,
-    Fault::Pause,
-    Fault::Partition,
-    Fault::Cut,
-    Fault::Storm,
-    Fault::DiskStall,
-];
 
 pub(super) struct Scenario {
     pub(super) simulation: Simulation<Slot>,
@@ -60,7 +50,7 @@ impl Scenario {
         Self {
             simulation: Simulation::new(setup, disk, program),
             world,
-            fault_ticks: [0, 15, 40, 100][rng.below(4) as usize],
+            fault_ticks: rng.choose([0, 15, 40, 100]),
             rng,
             can_add_members: E::CAPABILITIES.membership_change,
             background: root.stream("background", 0),
@@ -143,7 +133,7 @@ impl Scenario {
 
     fn tick(&mut self, has_faults: bool) {
         if has_faults && self.background.one_in(self.fault_ticks) {
-            self.simulation.inject(FAULTS[self.background.below(FAULTS.len() as u64) as usize]);
+            self.simulation.inject(self.background.choose(Fault::BASIC));
         }
         let host = NodeId(self.background.between(1, HOSTS));
         let clients = self.world.lock().clients.len() as u64;

@@ -42,14 +42,8 @@ pub(super) async fn boot<E: Engine, S: GroupStorage>(
             Tool::open(storage, id, E::NAME)?.restore(backup, members).await?;
         }
         Some(Job::Delete) | None => {
-            let host = Host::<()>::builder(CLUSTER, id)
-                .storage(storage)
-                .transport(transport)
-                .engine::<E>()
-                .clock(process.clock())
-                .group_config(config)
-                .simulated(process.seed())
-                .start()?;
+            let builder = process.host_builder(CLUSTER, storage, transport);
+            let host = builder.engine::<E>().group_config(config).start()?;
             let slot = Slot::default();
             tokio::spawn(Service { host, process, world, slot: slot.clone() }.serve());
             return Ok(slot);

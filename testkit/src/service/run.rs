@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::{ChangePosition, Engine, Failure, GroupId, Index, NodeId, StateMachine};
-use node::{Host, NodeConfig};
+use node::NodeConfig;
 
 use super::drive::Drive;
 use super::history::{History, Replica};
@@ -20,16 +20,6 @@ use crate::shared::Shared;
 const INITIAL_MEMBERS: u64 = 3;
 /// Duration of the faults, in seconds.
 const FAULT_SECONDS: u64 = 24;
-const FAULTS: [Fault; 8] = [
-    Fault::Crash,
-    Fault::Kill,
-    Fault::Blackout,
-    Fault::Pause,
-    Fault::Partition,
-    Fault::Cut,
-    Fault::Storm,
-    Fault::DiskStall,
-];
 /// Timeout of the recovery after the faults.
 const RECOVERY_MAX: Duration = Duration::from_secs(120);
 /// Number of journal lines in a failure.
@@ -54,8 +44,8 @@ pub(super) fn run<E: Engine, S: StateMachine, Earlier: StateMachine>(
     let failed = |cause, journal| Failed { seed, engine: E::NAME.0, cause, journal };
     let mut rng = Random::new(seed).stream("service", 0);
     let mut setup = Setup::new(seed, INITIAL_MEMBERS + u64::from(E::CAPABILITIES.membership_change));
-    setup.fault_duration_max = Duration::from_secs(one_of(&mut rng, [2, 6]));
-    setup.disk_delay = Duration::from_micros(100)..=Duration::from_millis(one_of(&mut rng, [2, 20]));
+    setup.fault_duration_max = Duration::from_secs(rng.choose([2, 6]));
+    setup.disk_delay = Duration::from_micros(100)..=Duration::from_millis(rng.choose([2, 20]));
     let no_directory = |error| failed(format!("cannot create a temporary directory: {error}"), String::new());
     let cluster = Cluster::drawn(&mut rng, setup.nodes, service.earlier.is_some()).map_err(no_directory)?;
     let (program, earlier, shared) = (service.program.clone(), service.earlier.clone(), cluster.clone());
@@ -78,7 +68,7 @@ pub(super) fn run<E: Engine, S: StateMachine, Earlier: StateMachine>(
     let result = node::caught(|| {
         cluster.inject_faults(&mut simulation, &mut rng)?;
         cluster.recover(&mut simulation)?;
-        simulation.nodes().into_iter().for_each(|node| simulation.crash(node));
+        simulation.crash_all();
         cluster.recover(&mut simulation)?;
         cluster
             .replay(&service.program, rng)
@@ -99,18 +89,14 @@ pub(super) fn run<E: Engine, S: StateMachine, Earlier: StateMachine>(
     }
 }
 
-fn one_of<const N: usize>(rng: &mut Random, values: [u64; N]) -> u64 {
-    values[rng.below(N as u64) as usize]
-}
-
 impl Cluster {
     /// Draws the options and the schedule. Snapshots are frequent, so that a short absence needs a snapshot transfer.
     fn drawn(rng: &mut Random, nodes: u64, upgrades: bool) -> std::io::Result<Self> {
         let config = NodeConfig::default()
-            .snapshot_every_entries(one_of(rng, [8, 20, 100]))
-            .keep_bytes(one_of(rng, [0, 0, 0, 1 << 10, 1 << 10, 1 << 20]))
-            .cache_bytes_max(one_of(rng, [0, 1 << 20]) as usize)
-            .compare_every_entries(one_of(rng, [0, 50]));
+            .snapshot_every_entries(rng.choose([8, 20, 100]))
+            .keep_bytes(rng.choose([0, 0, 0, 1 << 10, 1 << 10, 1 << 20]))
+            .cache_bytes_max(rng.choose([0, 1 << 20]))
+            .compare_every_entries(rng.choose([0, 50]));
         let mut draw_time = || Duration::from_millis(rng.below(FAULT_SECONDS * 1000));
         let (idle_from, add_member_at) = (draw_time(), (nodes >= NEW_MEMBER.0).then(draw_time));
         let world =
@@ -138,14 +124,8 @@ impl Cluster {
         let config =
             (program.configure)(id, self.config.clone().label("start", process.incarnation().to_string()));
         self.world.lock().labels.insert(id, config.labels.clone());
-        let host = Host::<()>::builder("service", id)
-            .storage(storage)
-            .transport(transport)
-            .engine::<E>()
-            .clock(process.clock())
-            .group_config(config)
-            .simulated(process.seed())
-            .start()?;
+        let host =
+            process.host_builder("service", storage, transport).engine::<E>().group_config(config).start()?;
         let (drive, history) = (self.drives[id.0 as usize - 1].clone(), self.history.clone());
         let recorder = Arc::new(Recorder { program: program.clone(), replica, drive, history });
         let members = if id == NEW_MEMBER { id.0..=id.0 } else { 1..=INITIAL_MEMBERS };
@@ -188,14 +168,14 @@ impl Cluster {
                 self.world.lock().clients.acknowledged > Index::ZERO
             })?;
         }
-        let (gap_millis, end) = (one_of(rng, [800, 2000]), Duration::from_secs(FAULT_SECONDS));
+        let (gap_millis, end) = (rng.choose([800, 2000]), Duration::from_secs(FAULT_SECONDS));
         let mut upgrade_at = Duration::from_secs(rng.between(2, FAULT_SECONDS / 3));
         while simulation.now() < end {
             self.run_until(simulation, Duration::from_millis(rng.below(2 * gap_millis)), || false)?;
             if upgrade_at <= simulation.now() && self.upgrade_next(simulation) {
                 upgrade_at = simulation.now() + Duration::from_secs(rng.below(FAULT_SECONDS / 6));
-            } else if let Some(fault) = rng.pick(&FAULTS) {
-                simulation.inject(*fault);
+            } else {
+                simulation.inject(rng.choose(Fault::BASIC));
                 self.history.lock().count("faults injected");
             }
         }
@@ -209,8 +189,7 @@ impl Cluster {
     fn upgrade_next(&self, simulation: &mut Simulation<()>) -> bool {
         let Some(node) = self.not_upgraded.lock().pop_last() else { return false };
         simulation.log(format_args!("node {node} is upgraded"));
-        simulation.kill(node);
-        simulation.start(node);
+        simulation.restart(node);
         self.history.lock().count("members upgraded");
         true
     }

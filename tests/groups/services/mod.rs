@@ -9,10 +9,10 @@ use std::ops::Range;
 
 use quorate::engine::Engine;
 use quorate::{Raft, StateMachine};
+use testkit::requested_seeds;
 use testkit::service::Service;
 
 use self::programs::{in_memory, on_disk};
-use crate::seeds::seeds;
 
 /// The events that every run must have.
 const EVENTS: [&str; 10] = [
@@ -33,10 +33,10 @@ const RARE_EVENTS: [&str; 2] = ["events delivered again", "reads checked"];
 /// Runs the seeds in `sample`, unless `QUORATE_SEEDS` is set.
 fn check<E: Engine>(service: Service<impl StateMachine, impl StateMachine>, sample: Range<u64>) {
     let expected = EVENTS.iter().chain(RARE_EVENTS.iter().filter(|_| sample.end - sample.start > 1));
-    let counts = service.simulate::<E>(seeds().unwrap_or(sample.clone()));
+    let counts = service.simulate::<E>(requested_seeds().unwrap_or(sample.clone()));
     println!("{}: {counts:?}", E::NAME);
     let absent: Vec<_> = expected.filter(|event| !counts.contains_key(*event)).collect();
-    assert!(absent.is_empty() || seeds().is_some(), "these events never occurred: {absent:?}");
+    assert!(absent.is_empty() || requested_seeds().is_some(), "these events never occurred: {absent:?}");
 }
 
 fn upgrade_in_memory_passes<E: Engine>() {
@@ -67,7 +67,7 @@ fn large_sample_of_moves_to_disk_passes<E: Engine>() {
 
 #[test]
 fn same_seed_gives_same_report() {
-    for seed in seeds().unwrap_or(3..4) {
+    for seed in requested_seeds().unwrap_or(3..4) {
         let run = || on_disk(1, None).upgraded_from(on_disk(0, None)).run_seed::<Raft>(seed, <_>::default());
         assert_eq!(run().unwrap(), run().unwrap(), "seed {seed}");
     }

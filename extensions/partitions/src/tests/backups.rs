@@ -143,8 +143,7 @@ pub(super) fn interrupted_restore() -> Violations {
     let ((expected, backup), mut world) = (source::<Raft>(), empty::<Raft>(2, 5, None));
     interrupt_restore(&mut world, &backup);
     for host in world.sim.nodes() {
-        world.sim.kill(host);
-        world.sim.start(host);
+        world.sim.restart(host);
     }
     world.sim.run_for(5 * SECOND);
     let visible = visible_keys(&mut world);

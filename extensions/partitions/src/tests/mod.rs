@@ -1,7 +1,7 @@
 //! Tests of partitions in the host simulator: with random faults here, and with scripted faults in `scripted`. `hosts` runs in real time.
 //!
-//! These are unit tests, because only unit tests can switch the seeded bugs on. `QUORATE_SEEDS=100` runs more seeds, `QUORATE_SEED=7` runs
-//! one seed, and `QUORATE_TELL=1` prints the events.
+//! These are unit tests, because only unit tests can switch the seeded bugs on. `QUORATE_SEEDS=100`
+//! runs more seeds, `QUORATE_SEEDS=7..8` runs one seed, and `QUORATE_TELL=1` prints the events.
 
 mod actors;
 mod backups;
@@ -34,13 +34,9 @@ use self::nemesis::{FaultKinds, Nemesis, assert_all_occur};
 use self::world::{ClusterSpec, SECOND, TestEngine, Violations, World};
 use crate::{Map, Partition, Partitions};
 
-/// Returns the seeds given by `QUORATE_SEED` and `QUORATE_SEEDS`, or `usual` if neither is set.
+/// Returns the seeds in `QUORATE_SEEDS`, or `usual` if the variable is not set.
 pub(crate) fn seeds(usual: Range<u64>) -> Range<u64> {
-    let number = |name| std::env::var(name).ok().map(|number| number.parse::<u64>().unwrap());
-    match (number("QUORATE_SEED"), number("QUORATE_SEEDS")) {
-        (None, None) => usual,
-        (first, count) => first.unwrap_or(0)..first.unwrap_or(0) + count.unwrap_or(1),
-    }
+    testkit::requested_seeds().unwrap_or(usual)
 }
 
 #[track_caller]

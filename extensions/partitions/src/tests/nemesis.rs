@@ -276,14 +276,14 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
                         self.set_replica_fault(host, other, ReplicaFault::Absent, duration + SECOND);
                     }
                 }
-                self.restart(host);
+                self.sim.restart(host);
             }
             FaultKind::LostLog => {
                 self.fault_state.host_with_lost_log(group).is_none().then_some(())?;
                 self.sim.log(format_args!("node {host} is to lose its log of group {group}"));
                 self.fault_state.state().lost_logs.insert(group, host);
                 self.fault_state.state().losses_due.insert(host, group);
-                self.restart(host);
+                self.sim.restart(host);
             }
             FaultKind::LaggingSplit => self.split_without(target)?,
             // `echoes` counts replayed frames of the earlier replica.
@@ -329,17 +329,12 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
         self.fault_state.replica_faults.set(host, group, fault, self.sim.now() + duration);
     }
 
-    fn restart(&mut self, host: NodeId) {
-        self.sim.kill(host);
-        self.sim.start(host);
-    }
-
     /// Disables host heartbeats on exactly `hosts`, and restarts the hosts whose setting changes.
     fn set_without_heartbeats(&mut self, hosts: Vec<NodeId>) {
         self.sim.log(format_args!("the nodes {hosts:?} run without host heartbeats"));
         let before = std::mem::replace(&mut self.fault_state.state().without_heartbeats, hosts.clone());
         let changed = self.sim.nodes().into_iter().filter(|it| before.contains(it) != hosts.contains(it));
-        changed.for_each(|host| self.restart(host));
+        changed.for_each(|host| self.sim.restart(host));
     }
 
     fn begin_move(&mut self, &Target { host, group, peer, non_member, .. }: &Target) {

@@ -177,8 +177,7 @@ pub(super) fn duplicates<E: TestEngine>() -> Violations {
         world.run_ok_on(4, async |actor| actor.write(keys(&["a"])).await);
         world.sim.set_network_faults(NetworkFaults::RELIABLE);
         for host in 1..=3 {
-            world.sim.kill(host);
-            world.sim.start(host);
+            world.sim.restart(host);
         }
         world.sim.run_for(10 * SECOND);
         world.sim.set_network_faults(doubling.clone());
@@ -194,8 +193,7 @@ pub(super) fn lost_response<E: TestEngine>() -> Violations {
     world.sim.cut(leader, 4);
     let write = world.sim.spawn(4, async |actor, _| actor.write(keys(&["a"])).await);
     world.sim.run_for(100 * MILLI);
-    world.sim.kill(leader);
-    world.sim.start(leader);
+    world.sim.restart(leader);
     world.sim.heal();
     world.sim.run_until(20 * SECOND, |_| write.is_over());
     let (outcome, violations) = (write.take().unwrap(), world.finish());

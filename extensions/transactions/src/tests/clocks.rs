@@ -49,8 +49,7 @@ pub(super) fn all_clocks_stepped_forward_transactions_continue() {
     all_hosts_work(&mut world, &PARTITION_KEYS);
 
     // After the restart, host 4 has no record of the step.
-    world.sim.kill(4);
-    world.sim.start(4);
+    world.sim.restart(4);
     world.sim.run_for(3 * SECOND);
     assert!(ahead_ms(&world, 4) >= STEP_MS);
     append(&mut world, 4, 5, &PARTITION_KEYS).unwrap();
@@ -90,8 +89,7 @@ fn single_clock_an_hour_ahead_falls_back_to_log_time() {
     let mut world = world(Backend::Model);
     world.sim.set_wall(1, HOUR_MS, None);
     all_hosts_work(&mut world, &PARTITION_KEYS);
-    world.sim.kill(1);
-    world.sim.start(1);
+    world.sim.restart(1);
     world.sim.run_for(SECOND / 10);
     let name = world.sim.app(1).unwrap().table.name(key(0));
     let refused = world.on(1, |app| Plan::appending(9, &PARTITION_KEYS).run(app.table, Some(name)));

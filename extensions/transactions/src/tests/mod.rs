@@ -1,5 +1,5 @@
-//! Randomized tests of tables in the host simulator. The ignored tests run `QUORATE_SEEDS` seeds, starting at `QUORATE_SEED`. By default
-//! the 3 `many_seeds` tests take about a minute of processor time together.
+//! Randomized tests of tables in the host simulator. `QUORATE_SEEDS=7..8` selects the seeds of the
+//! ignored tests. By default the three `many_seeds` tests take about a minute of processor time.
 
 mod backups;
 mod blind_writes;
@@ -89,11 +89,9 @@ fn check_properties_on_model(seeds: Range<u64>) {
     }
 }
 
-/// Returns the seeds given by `QUORATE_SEED` and `QUORATE_SEEDS`; by default `0..count`.
+/// Returns the seeds in `QUORATE_SEEDS`, or `0..count` if the variable is not set.
 fn more_seeds(count: u64) -> Range<u64> {
-    let set = |name| std::env::var(name).ok().map(|number| number.parse().expect("a number"));
-    let first = set("QUORATE_SEED").unwrap_or(0);
-    first..first + set("QUORATE_SEEDS").unwrap_or(count)
+    testkit::requested_seeds().unwrap_or(0..count)
 }
 
 #[test]

@@ -154,7 +154,7 @@ pub(super) fn acknowledged_commit_is_visible_in_every_partition() {
     world.command_faults().script = Some(Box::new(script));
     append(&mut world, 1, 7, &PARTITION_KEYS).unwrap();
     world.sim.run_for(SECOND / 10);
-    (1..=HOSTS).for_each(|host| world.sim.crash(host));
+    world.sim.crash_all();
     world.sim.run_for(60 * SECOND);
     (1..=HOSTS).for_each(|host| world.sim.start(host));
     world.sim.run_for(8 * SECOND);

@@ -440,8 +440,7 @@ fn kill_primary_leader(
         sim.app(*host).is_some_and(|app| app.partitions().led().iter().any(|span| span.contains(&primary)))
     };
     let Some(leader) = sim.nodes().into_iter().find(leads) else { return false };
-    sim.kill(leader);
-    sim.start(leader);
+    sim.restart(leader);
     true
 }
 

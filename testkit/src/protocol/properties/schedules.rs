@@ -11,8 +11,8 @@ use consensus_api::{
     Engine, Entry, EntryKind, FlowLimits, Generation, Index, Membership, NodeId, Outcome, ProposalId,
 };
 
-use crate::Random;
 use crate::protocol::{Cluster, timing};
+use crate::{Random, requested_seeds};
 
 const SEEDS: Range<u64> = 0..160;
 const MOVES: u32 = 4000;
@@ -242,13 +242,6 @@ impl<E: Engine> Schedule<E> {
     }
 }
 
-/// Returns the range in `QUORATE_SEEDS`, such as `1000..2000` or `7..8`, or `usual` if the variable is not set.
-fn seeds_or(usual: Range<u64>) -> Range<u64> {
-    let Ok(range) = std::env::var("QUORATE_SEEDS") else { return usual };
-    let (from, to) = range.split_once("..").expect("a range of seeds, such as 7..8");
-    from.parse().expect("a number")..to.parse().expect("a number")
-}
-
 fn is_joint(entry: &Entry) -> bool {
     entry.kind == EntryKind::Membership
         && Membership::decode(&entry.body).is_ok_and(|membership| membership.is_joint())
@@ -257,7 +250,8 @@ fn is_joint(entry: &Entry) -> bool {
 /// Runs all random schedules, and panics if a check fails. `draw_options` returns the engine options for each schedule.
 pub fn check_all_properties<E: Engine>(odds: Odds, draw_options: impl Fn(Plan) -> E::Options) {
     let mut total = Stats::default();
-    for seed in seeds_or(SEEDS) {
+    let seeds = requested_seeds().unwrap_or(SEEDS);
+    for seed in seeds.clone() {
         let mut schedule = Schedule::<E>::new(seed, odds, &draw_options);
         for _ in 0..MOVES {
             schedule.advance();
@@ -277,7 +271,7 @@ pub fn check_all_properties<E: Engine>(odds: Odds, draw_options: impl Fn(Plan) -
         total.admin_requests_done += stats.admin_requests_done;
         total.joint_memberships += cluster.committed.values().filter(|entry| is_joint(entry)).count();
     }
-    println!("engine {}, seeds {:?}: {total:?}", E::NAME, seeds_or(SEEDS));
+    println!("engine {}, seeds {seeds:?}: {total:?}", E::NAME);
     let capabilities = E::CAPABILITIES;
     assert!(total.crashes > 0 && total.cuts > 0 && total.rounds > 0, "{total:?}");
     assert!(total.committed > 0 && total.reads > 0 && total.snapshots_restored > 0, "{total:?}");

@@ -305,7 +305,7 @@ impl<S: Storage> Cluster<S> {
 
     /// Cuts the power of all hosts, and starts them again.
     pub(crate) fn restart_all(&mut self) {
-        self.sim.nodes().into_iter().for_each(|host| self.sim.crash(host));
+        self.sim.crash_all();
         self.sim.nodes().into_iter().for_each(|host| self.sim.start(host));
         self.sim.run_for(4 * SECOND);
     }
