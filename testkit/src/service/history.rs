@@ -8,6 +8,7 @@ use bytes::Bytes;
 use consensus_api::{ApplyContext, ChangePosition, LogTime, NodeId, StateMachine};
 
 use crate::encodings::is_same_payload;
+use crate::kernel::coverage::{Counts, hit};
 
 /// Number of characters that a message shows on each side of the first difference between 2 states.
 const EXCERPT_CHARS: usize = 150;
@@ -84,13 +85,13 @@ pub(super) struct History {
     pub(super) events: BTreeSet<u64>,
     /// The members whose program in memory has received a database. They stop, and restart with the new program.
     pub(super) outdated: BTreeSet<NodeId>,
-    pub(super) counts: BTreeMap<&'static str, u64>,
+    pub(super) counts: Counts,
     pub(super) violation: Option<String>,
 }
 
 impl History {
     pub(super) fn count(&mut self, what: &'static str) {
-        *self.counts.entry(what).or_default() += 1;
+        hit(&mut self.counts, what);
     }
 
     /// Records a violation, unless there is an earlier violation.

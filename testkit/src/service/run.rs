@@ -36,43 +36,68 @@ struct Cluster {
     world: Shared<World>,
 }
 
+/// A function that starts a node with one release of the service.
+type Start = Box<dyn Fn(&Cluster, Boot<Drive>, Replica) -> Result<(), BootError>>;
+
+/// A service on an engine, with the types of both erased, so that [`run_erased`] is compiled once.
+struct ErasedService<'a> {
+    engine: &'static str,
+    can_add_members: bool,
+    start: Start,
+    start_earlier: Option<Start>,
+    replay: &'a dyn Fn(&Cluster, Random) -> Result<(), Failure>,
+}
+
 pub(super) fn run<E: Engine, S: StateMachine, Earlier: StateMachine>(
     service: &Service<S, Earlier>,
     seed: u64,
     options: E::Options,
 ) -> Result<Report, Failed> {
-    let failed = |cause, journal| Failed { seed, engine: E::NAME.0, cause, journal };
+    let erased = ErasedService {
+        engine: E::NAME.0,
+        can_add_members: E::CAPABILITIES.membership_change,
+        start: erase::<E, _>(service.program.clone(), options.clone()),
+        start_earlier: service.earlier.clone().map(|earlier| erase::<E, _>(earlier, options)),
+        replay: &|cluster, rng| cluster.replay(&service.program, rng),
+    };
+    run_erased(erased, seed)
+}
+
+fn erase<E: Engine, S: StateMachine>(program: Program<S>, options: E::Options) -> Start {
+    Box::new(move |cluster, boot, replica| cluster.start::<E, S>(boot, &program, replica, options.clone()))
+}
+
+fn run_erased(service: ErasedService<'_>, seed: u64) -> Result<Report, Failed> {
+    let ErasedService { engine, can_add_members, start, start_earlier, replay } = service;
+    let failed = |cause, journal| Failed { seed, engine, cause, journal };
     let mut rng = Random::new(seed).stream("service", 0);
-    let mut setup = Setup::new(seed, INITIAL_MEMBERS + u64::from(E::CAPABILITIES.membership_change));
+    let mut setup = Setup::new(seed, INITIAL_MEMBERS + u64::from(can_add_members));
     setup.fault_duration_max = Duration::from_secs(rng.choose([2, 6]));
     setup.disk_delay = Duration::from_micros(100)..=Duration::from_millis(rng.choose([2, 20]));
     let no_directory = |error| failed(format!("cannot create a temporary directory: {error}"), String::new());
-    let cluster = Cluster::drawn(&mut rng, setup.nodes, service.earlier.is_some()).map_err(no_directory)?;
-    let (program, earlier, shared) = (service.program.clone(), service.earlier.clone(), cluster.clone());
-    let start = move |boot: Boot<Drive>| {
+    let cluster = Cluster::drawn(&mut rng, setup.nodes, start_earlier.is_some()).map_err(no_directory)?;
+    let shared = cluster.clone();
+    let program = move |boot: Boot<Drive>| {
         let node = boot.process.id();
         let is_outdated = shared.history.lock().outdated.contains(&node);
-        let earlier = earlier.as_ref().filter(|_| !is_outdated && shared.not_upgraded.lock().contains(&node));
+        let earlier =
+            start_earlier.as_ref().filter(|_| !is_outdated && shared.not_upgraded.lock().contains(&node));
         let replica = Replica { node: Some(node), runs_earlier_program: earlier.is_some() };
-        let started = node::caught(|| match earlier {
-            Some(earlier) => shared.start::<E, _>(boot, earlier, replica, options.clone()),
-            None => shared.start::<E, _>(boot, &program, replica, options.clone()),
-        });
+        let started = node::caught(|| earlier.unwrap_or(&start)(&shared, boot, replica));
         let started = started.unwrap_or_else(|panic| Err(panic.into()));
         ready(started.inspect_err(|error| {
             shared.history.lock().record_stop(replica, format_args!("{replica} cannot start: {error}"));
         }))
     };
     let mut drives = cluster.drives.clone().into_iter();
-    let mut simulation = Simulation::new(setup, |_| drives.next().expect("each machine has a drive"), start);
+    let mut simulation =
+        Simulation::new(setup, |_| drives.next().expect("each machine has a drive"), program);
     let result = node::caught(|| {
         cluster.inject_faults(&mut simulation, &mut rng)?;
         cluster.recover(&mut simulation)?;
         simulation.crash_all();
         cluster.recover(&mut simulation)?;
-        cluster
-            .replay(&service.program, rng)
-            .map_err(|failure| format!("the replay of all commands fails: {failure}"))?;
+        replay(&cluster, rng).map_err(|failure| format!("the replay of all commands fails: {failure}"))?;
         cluster.check()
     });
     match result {
