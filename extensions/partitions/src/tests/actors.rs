@@ -1,19 +1,21 @@
 //! The tasks that run on each simulated host besides its partitions: a client, an auditor, and an operator.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
-use consensus_api::{GroupId, NodeId};
+use consensus_api::{Engine, GroupId, NodeId};
 use futures::future::BoxFuture;
-use node::Host;
+use node::{Host, NodeConfig};
+use storage_file::SharedFileLog;
 use testkit::Random;
-use testkit::hosts::Process;
+use testkit::hosts::{Boot, BootError, Process};
 use testkit::linearizability::Call;
 
 use super::nemesis::{FaultState, HostProgram};
 use super::properties::{History, LOG_RETAINED, ONCE, Write, WriteOutcome};
 use super::table::{Append, Lookup, Rows, Table};
-use crate::{Error, Key, KeyRange, Partitions, Span};
+use super::votes::VoteChecker;
+use crate::{Error, Key, KeyRange, Partition, Partitions, PartitionsBuilder, Span};
 
 const KEYS: u8 = 16;
 
@@ -27,13 +29,24 @@ fn any_key(random: &mut Random) -> Key {
 }
 
 /// The tests' handle to one incarnation of a host.
-#[derive(Clone)]
-pub(crate) struct Actor {
-    pub(crate) partitions: Partitions<Table>,
+pub(crate) struct Actor<S: Partition = Table> {
+    pub(crate) partitions: Partitions<S>,
     pub(crate) process: Process,
     pub(crate) history: Arc<Mutex<History>>,
     pub(crate) fault_state: FaultState,
     pub(crate) logs: Arc<dyn Logs>,
+}
+
+impl<S: Partition> Clone for Actor<S> {
+    fn clone(&self) -> Self {
+        Self {
+            partitions: self.partitions.clone(),
+            process: self.process.clone(),
+            history: self.history.clone(),
+            fault_state: self.fault_state.clone(),
+            logs: self.logs.clone(),
+        }
+    }
 }
 
 /// Access to the logs of a host with any engine.
@@ -59,10 +72,10 @@ impl<E> Logs for Host<(), E> {
     }
 }
 
-impl HostProgram for Actor {
-    type State = Table;
+impl<S: Partition> HostProgram for Actor<S> {
+    type State = S;
 
-    fn partitions(&self) -> &Partitions<Table> {
+    fn partitions(&self) -> &Partitions<S> {
         &self.partitions
     }
 
@@ -75,11 +88,59 @@ impl HostProgram for Actor {
     }
 }
 
-impl Actor {
-    fn history(&self) -> MutexGuard<'_, History> {
+impl<S: Partition<Query = Lookup, Answer = Rows>> Actor<S> {
+    /// Starts a host, and the partitions that `open` describes.
+    pub(crate) async fn start<E: Engine>(
+        boot: Boot<SharedFileLog>,
+        history: Arc<Mutex<History>>,
+        fault_state: FaultState,
+        group_config: NodeConfig,
+        open: impl FnOnce(&Host<(), E>) -> PartitionsBuilder<S, (), E>,
+    ) -> Result<Self, BootError> {
+        let process = boot.process.clone();
+        let map = Arc::new(OnceLock::new());
+        let check_votes =
+            |storage| VoteChecker { storage, host: process.id(), history: history.clone(), map: map.clone() };
+        let host = fault_state.start_host(boot, group_config, check_votes).await?;
+        let partitions = open(&host).start()?;
+        map.get_or_init(|| partitions.context().latest.clone());
+        Ok(Self { partitions, process, history, fault_state, logs: Arc::new(host) })
+    }
+
+    pub(crate) fn history(&self) -> MutexGuard<'_, History> {
         self.history.lock().unwrap()
     }
 
+    /// Scans all keys, and records the reads.
+    pub(crate) async fn scan(&self) -> Result<Rows, Error> {
+        let invoked = self.process.stamp();
+        let parts = self.partitions.scan(KeyRange::all(), |span: &Span| Lookup::Rows(span.bounds())).await?;
+        Ok(self.record_reads(invoked, parts))
+    }
+
+    /// Records the rows of all partitions as a read of each key, so that a missed or stale key is
+    /// detected. Returns the rows.
+    pub(crate) fn record_reads(&self, invoked: u64, parts: Vec<Rows>) -> Rows {
+        let count: usize = parts.iter().map(Rows::len).sum();
+        let rows: Rows = parts.into_iter().flatten().collect();
+        if count != rows.len() {
+            self.history().record_violation(ONCE, "a key is in two partitions".to_owned());
+        }
+        for key in all_keys() {
+            let last_value = rows.get(&key).and_then(|values| values.last()).copied();
+            self.history().reads.push((key, Call::read(invoked, self.process.stamp(), last_value)));
+        }
+        rows
+    }
+
+    /// Removes the log of `group` with its votes, as if the disk had lost it.
+    pub(crate) async fn lose_log(&self, group: GroupId) {
+        self.logs.remove(group).await;
+        self.history().votes_by_replica.remove(&(self.process.id(), group));
+    }
+}
+
+impl Actor {
     pub(crate) async fn write(&self, keys: Vec<Key>) -> Result<(), Error> {
         let value = {
             let writes = &mut self.history().writes;
@@ -107,23 +168,6 @@ impl Actor {
         Ok(last_value)
     }
 
-    /// Scans all keys. The scan is recorded as a read of each key, so a skipped key is detected.
-    pub(crate) async fn scan(&self) -> Result<Rows, Error> {
-        let invoked = self.process.stamp();
-        let lookup = |span: &Span| Lookup::Rows(span.range().cloned().unwrap_or_else(KeyRange::all));
-        let parts = self.partitions.scan(KeyRange::all(), lookup).await?;
-        let count: usize = parts.iter().map(Rows::len).sum();
-        let rows: Rows = parts.into_iter().flatten().collect();
-        if count != rows.len() {
-            self.history().record_violation(ONCE, "a scan has a key twice".to_owned());
-        }
-        for key in all_keys() {
-            let last_value = rows.get(&key).and_then(|values| values.last()).copied();
-            self.history().reads.push((key, Call::read(invoked, self.process.stamp(), last_value)));
-        }
-        Ok(rows)
-    }
-
     /// Records this host's map, and the spans of the groups with a local replica.
     pub(crate) async fn audit(&self) {
         let (context, map, mut spans) = (self.partitions.context(), self.partitions.map(), Vec::new());
@@ -137,12 +181,6 @@ impl Actor {
             }
         }
         self.history().check_spans(&spans);
-    }
-
-    /// Removes the log of `group` with its votes, as if the disk had lost it.
-    pub(crate) async fn lose_log(&self, group: GroupId) {
-        self.logs.remove(group).await;
-        self.history().votes_by_replica.remove(&(self.process.id(), group));
     }
 
     /// Records a violation if a voter on this host has another log than its group expects, unless the nemesis removed the log.

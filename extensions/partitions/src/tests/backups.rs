@@ -4,12 +4,10 @@ use std::io::Cursor;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate::{MultiPaxos, Raft};
-
 use super::actors::{Actor, all_keys};
-use super::nemesis::Nemesis;
 use super::properties::{History, RESTORED_WHOLE, WriteOutcome};
 use super::table::{Lookup, Rows};
+use super::world::TestEngine::{MultiPaxos, Raft};
 use super::world::{ClusterSpec, SECOND, TestEngine, Violations, World};
 use super::{assert_no_violation, seeds};
 use crate::backup::{Error, Summary};
@@ -34,8 +32,8 @@ fn restore(world: &mut World, bytes: &[u8]) -> Result<Summary, Error> {
     world.on(1, async move |actor| actor.partitions.restore(bytes).await)
 }
 
-fn empty<E: TestEngine>(seed: u64, hosts: u64, slots: Option<u32>) -> World {
-    let mut world = World::new::<E>(seed, ClusterSpec { slots, ..ClusterSpec::quiet(hosts) });
+fn empty(engine: TestEngine, seed: u64, hosts: u64, slots: Option<u32>) -> World {
+    let mut world = World::new(engine, seed, ClusterSpec { slots, ..ClusterSpec::quiet(hosts) });
     world.run_ok_on(1, async |actor| actor.partitions.ready().await);
     world
 }
@@ -46,8 +44,8 @@ fn rows(world: &mut World) -> Rows {
 }
 
 /// Returns the rows and a backup of a cluster with 3 ranges.
-fn source<E: TestEngine>() -> (Rows, Backup) {
-    let mut world = World::filled::<E>(1, ClusterSpec::quiet(3));
+fn source(engine: TestEngine) -> (Rows, Backup) {
+    let mut world = World::filled(engine, 1, ClusterSpec::quiet(3));
     for at in ["f", "k"] {
         world.run_ok_on(1, async move |actor| actor.partitions.split(at).await);
     }
@@ -75,11 +73,12 @@ fn check_contents(backup: &Backup, restored: &Rows, history: &History, last: &Ro
     Ok(())
 }
 
-fn check_backups_under_faults<E: TestEngine>(seed: u64) {
+fn check_backups_under_faults(engine: TestEngine, seed: u64) {
     let slots = (seed % 3 == 2).then_some(3);
-    let mut world = World::new::<E>(seed, ClusterSpec { slots, has_operators: true, ..ClusterSpec::busy(4) });
+    let mut world =
+        World::new(engine, seed, ClusterSpec { slots, has_operators: true, ..ClusterSpec::busy(4) });
     let (backups, mut host) = (Arc::<Mutex<Vec<Backup>>>::default(), 0);
-    Nemesis::new(&mut world.sim, world.fault_state.clone()).run(SECOND, 15 * SECOND, |sim| {
+    world.run_with_faults(15 * SECOND, |sim| {
         let backups = backups.clone();
         host = host % 4 + 1;
         sim.spawn(host, async move |actor, _| {
@@ -90,7 +89,7 @@ fn check_backups_under_faults<E: TestEngine>(seed: u64) {
     let (last, backups) = (rows(&mut world), backups.lock().unwrap().clone());
     assert!(!backups.is_empty(), "seed {seed}: no backup is complete");
     for backup in backups.iter().rev().step_by(backups.len().div_ceil(3)) {
-        let mut target = empty::<E>(seed, 2, slots);
+        let mut target = empty(engine, seed, 2, slots);
         assert_eq!(restore(&mut target, &backup.bytes).unwrap(), backup.summary);
         let checked = check_contents(backup, &rows(&mut target), &world.history(), &last);
         assert_eq!(checked, Ok(()), "seed {seed}");
@@ -99,19 +98,19 @@ fn check_backups_under_faults<E: TestEngine>(seed: u64) {
 
 #[test]
 fn backup_under_random_faults_has_acknowledged_writes() {
-    seeds(0..1).for_each(check_backups_under_faults::<Raft>);
+    seeds(0..1).for_each(|seed| check_backups_under_faults(Raft, seed));
 }
 
 #[test]
 #[ignore = "takes long"]
 fn backup_under_random_faults_with_many_seeds_has_acknowledged_writes() {
-    seeds(1..6).for_each(check_backups_under_faults::<Raft>);
-    seeds(0..3).for_each(check_backups_under_faults::<MultiPaxos>);
+    seeds(1..6).for_each(|seed| check_backups_under_faults(Raft, seed));
+    seeds(0..3).for_each(|seed| check_backups_under_faults(MultiPaxos, seed));
 }
 
 #[test]
 fn checker_backup_without_a_key_is_reported() {
-    let mut world = World::filled::<Raft>(1, ClusterSpec::quiet(3));
+    let mut world = World::filled(Raft, 1, ClusterSpec::quiet(3));
     let (last, backup) = (rows(&mut world), world.on(1, take).unwrap());
     let (mut missed, mut doubled) = (last.clone(), last.clone());
     missed.pop_last();
@@ -140,7 +139,7 @@ fn interrupt_restore(world: &mut World, backup: &Backup) {
 
 /// Interrupts a restore, restarts all hosts, and repeats the restore.
 pub(super) fn interrupted_restore() -> Violations {
-    let ((expected, backup), mut world) = (source::<Raft>(), empty::<Raft>(2, 5, None));
+    let ((expected, backup), mut world) = (source(Raft), empty(Raft, 2, 5, None));
     interrupt_restore(&mut world, &backup);
     for host in world.sim.nodes() {
         world.sim.restart(host);
@@ -162,8 +161,8 @@ fn restore_interrupted_serves_nothing_until_repeated() {
 
 #[test]
 fn restore_cancelled_at_any_time_can_be_repeated() {
-    let (expected, backup) = source::<Raft>();
-    let mut world = empty::<Raft>(3, 3, None);
+    let (expected, backup) = source(Raft);
+    let mut world = empty(Raft, 3, 3, None);
     // The timeouts grow slowly, so that attempts end in each step. Each attempt continues from the state that the previous attempt has left.
     let attempts = (1..400).position(|step| {
         let (bytes, timeout) = (Cursor::new(backup.bytes.clone()), Duration::from_millis(7) * step);
@@ -177,7 +176,7 @@ fn restore_cancelled_at_any_time_can_be_repeated() {
 
 #[test]
 fn restore_aborted_leaves_empty_cluster_and_completed_keeps_later_writes() {
-    let ((mut expected, backup), mut world) = (source::<Raft>(), empty::<Raft>(2, 3, None));
+    let ((mut expected, backup), mut world) = (source(Raft), empty(Raft, 2, 3, None));
     let abort = |world: &mut World| {
         let summary = backup.summary.clone();
         world.on(1, async move |actor| actor.partitions.admin().abort_restore(&summary).await)
@@ -196,15 +195,15 @@ fn restore_aborted_leaves_empty_cluster_and_completed_keeps_later_writes() {
 
 #[test]
 fn restore_onto_data_or_other_boundaries_changes_nothing() {
-    let (_, backup) = source::<Raft>();
-    let (mut with_data, mut with_cut) = (empty::<Raft>(2, 3, None), empty::<Raft>(2, 3, None));
+    let (_, backup) = source(Raft);
+    let (mut with_data, mut with_cut) = (empty(Raft, 2, 3, None), empty(Raft, 2, 3, None));
     with_data.run_ok_on(1, async |actor| actor.partitions.split("f").await);
     with_data.run_ok_on(1, async |actor| actor.write(vec!["p".into()]).await);
     with_cut.run_ok_on(1, async |actor| actor.partitions.split("g").await);
     for (mut world, cause) in [
         (with_data, "nothing was restored"),
         (with_cut, "boundary at \"g\""),
-        (empty::<Raft>(2, 3, Some(3)), "by_range"),
+        (empty(Raft, 2, 3, Some(3)), "by_range"),
     ] {
         let before = (rows(&mut world), world.newest_map());
         assert!(matches!(restore(&mut world, &backup.bytes[1..]), Err(Error::File(_))));

@@ -6,13 +6,12 @@ use std::time::Duration;
 
 use consensus_api::{GroupId, NodeId};
 use node::NodeConfig;
-use quorate::{MultiPaxos, Raft};
 use testkit::hosts::ReplicaFault;
 
-use super::nemesis::Nemesis;
 use super::properties::{BALANCED, MOVES_LIMITED};
 use super::scripted::on_both_engines;
 use super::table::VALUE_BYTES;
+use super::world::TestEngine::{MultiPaxos, Raft};
 use super::world::{ClusterSpec, SECOND, TestEngine, Violations, World};
 use super::{assert_no_violation, seeds};
 use crate::{Error, GroupHealth, Map, PlannerConfig, PlannerReport, Report};
@@ -98,8 +97,8 @@ impl World {
 }
 
 /// Uses the default options. The partitions do not divide evenly, so a planner that exchanges leaders would never stop.
-pub(super) fn rolling_restart<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(30, slots(3, 7, |config| config));
+pub(super) fn rolling_restart(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 30, slots(3, 7, |config| config));
     world.restart_each(&[1, 2, 3]);
     let report = world.until_planner_stops(3);
     let mut counts = leader_counts(&report);
@@ -108,17 +107,17 @@ pub(super) fn rolling_restart<E: TestEngine>() -> Violations {
     world.finish_balanced(counts == [2, 2, 3], &report)
 }
 
-fn balancing_disabled<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(31, slots(3, 6, |config| fast(config).balance_leaders(false)));
+fn balancing_disabled(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 31, slots(3, 6, |config| fast(config).balance_leaders(false)));
     world.restart_each(&[3]);
     let report = world.until_planner_stops(3);
     assert_eq!(leader_counts(&report)[2], 0, "{report}");
     world.finish()
 }
 
-fn preferred_zone<E: TestEngine>() -> Violations {
+fn preferred_zone(engine: TestEngine) -> Violations {
     let group_config = |host, config| in_pairs(host, config).preferred_zone(Some("0".to_owned()));
-    let mut world = World::filled::<E>(32, ClusterSpec { group_config, ..slots(3, 6, fast) });
+    let mut world = World::filled(engine, 32, ClusterSpec { group_config, ..slots(3, 6, fast) });
     world.sim.run_for(10 * SECOND);
     world.restart_each(&[2]);
     world.write_all(1);
@@ -126,8 +125,8 @@ fn preferred_zone<E: TestEngine>() -> Violations {
     world.finish_balanced(leader_counts(&report) == [3, 3, 0], &report)
 }
 
-fn manual_transfer<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(33, ClusterSpec::quiet(4));
+fn manual_transfer(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 33, ClusterSpec::quiet(4));
     world.sim.run_for(3 * SECOND);
     let transfer = |world: &mut World, group: GroupId, to: u64| {
         world.on(4, async move |actor| actor.partitions.transfer_leader(group, to).await)
@@ -153,9 +152,9 @@ fn manual_transfer<E: TestEngine>() -> Violations {
 }
 
 /// The first moves take several rounds, because the new host's replicas receive no frames at first.
-pub(super) fn new_host<E: TestEngine>() -> Violations {
+pub(super) fn new_host(engine: TestEngine) -> Violations {
     let spec = slots(4, 8, |config| fast(config).balance_replicas(true).moves_max(2));
-    let mut world = World::new::<E>(34, ClusterSpec { first_hosts: 3, ..spec });
+    let mut world = World::new(engine, 34, ClusterSpec { first_hosts: 3, ..spec });
     world.run_ok_on(1, async |actor| actor.partitions.ready().await);
     for partition in world.map(1).partitions() {
         let until = world.sim.now() + 5 * SECOND;
@@ -174,9 +173,9 @@ pub(super) fn new_host<E: TestEngine>() -> Violations {
 }
 
 /// Afterwards one key grows beyond the limit. Its range cannot split, and the report says so.
-fn growing_range<E: TestEngine>() -> Violations {
+fn growing_range(engine: TestEngine) -> Violations {
     let planner = |config| fast(config).split_ranges(true).range_bytes_max(5 * VALUE_BYTES);
-    let mut world = World::filled::<E>(35, ClusterSpec { planner, ..ClusterSpec::quiet(3) });
+    let mut world = World::filled(engine, 35, ClusterSpec { planner, ..ClusterSpec::quiet(3) });
     let report = world.until_planner_stops(1);
     let sizes: Vec<_> = report.partitions.iter().map(|partition| partition.bytes).collect();
     assert_eq!((sizes, planner_of(&report).splits), (vec![Some(4 * VALUE_BYTES); 4], 3), "{report}");
@@ -201,17 +200,17 @@ fn is_spread(report: &Report) -> bool {
     })
 }
 
-fn zones<E: TestEngine>() -> Violations {
+fn zones(engine: TestEngine) -> Violations {
     let spec = slots(6, 4, |config| fast(config).balance_replicas(true));
-    let mut world = World::new::<E>(36, ClusterSpec { group_config: in_pairs, ..spec });
+    let mut world = World::new(engine, 36, ClusterSpec { group_config: in_pairs, ..spec });
     world.run_ok_on(6, async |actor| actor.partitions.ready().await);
     let report = world.until_planner_stops(6);
     world.finish_balanced(is_spread(&report) && report.hosts.iter().all(|host| host.replicas == 2), &report)
 }
 
 /// The planner moves no replica. Afterwards the first zone fails, and another host restarts.
-fn initial_zones<E: TestEngine>() -> Violations {
-    let mut world = World::new::<E>(44, ClusterSpec { zones: "aabbcc", ..slots(6, 2, fast) });
+fn initial_zones(engine: TestEngine) -> Violations {
+    let mut world = World::new(engine, 44, ClusterSpec { zones: "aabbcc", ..slots(6, 2, fast) });
     world.run_ok_on(6, async |actor| actor.partitions.settled().await);
     let report = world.until_planner_stops(6);
     [1, 2].into_iter().for_each(|host| world.sim.crash(host));
@@ -223,8 +222,8 @@ fn initial_zones<E: TestEngine>() -> Violations {
 }
 
 /// Counts are balanced, but 1 of 4 ranges has most of the bytes. So 1 host should have the 3 other ranges, and not the large range.
-fn plan_by_size<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(37, ClusterSpec::quiet(4));
+fn plan_by_size(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 37, ClusterSpec::quiet(4));
     let report = world.run_ok_on(1, async |actor| {
         let partitions = &actor.partitions;
         for at in ["n", "o", "p"] {
@@ -244,8 +243,8 @@ fn replacing(config: PlannerConfig) -> PlannerConfig {
 }
 
 /// The leader of the map dies. Its successor begins the replacement, and a third host completes it.
-fn dead_host<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(38, slots(4, 4, replacing));
+fn dead_host(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 38, slots(4, 4, replacing));
     let dead = world.leader_of(GroupId::ZERO);
     world.sim.crash(dead);
     world.sim.run_for(6 * SECOND);
@@ -265,8 +264,8 @@ fn dead_host<E: TestEngine>() -> Violations {
     world.history().broken.clone()
 }
 
-fn two_dead_hosts<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(39, slots(5, 2, replacing));
+fn two_dead_hosts(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 39, slots(5, 2, replacing));
     world.run_ok_on(5, async |actor| actor.partitions.ready().await);
     [3, 5].into_iter().for_each(|host| world.sim.crash(host));
     world.sim.run_for(15 * SECOND);
@@ -281,15 +280,15 @@ fn two_dead_hosts<E: TestEngine>() -> Violations {
 
 /// Runs 5 hosts in 3 zones with clients, random faults and all functions of the planner. Odd seeds also have operators.
 /// Returns whether the planner has completed a transfer, a move, a split and a replacement.
-fn run_random_faults<E: TestEngine>(seed: u64) -> [bool; 4] {
+fn run_random_faults(engine: TestEngine, seed: u64) -> [bool; 4] {
     let planner = |config: PlannerConfig| {
         let config = config.interval(Duration::from_millis(700)).replace_after(Some(SECOND)).moves_max(2);
         config.balance_replicas(true).split_ranges(true).range_bytes_max(32 * VALUE_BYTES)
     };
     let spec =
         ClusterSpec { planner, group_config: in_pairs, has_operators: seed % 2 == 1, ..ClusterSpec::busy(5) };
-    let mut world = World::filled::<E>(seed, spec);
-    Nemesis::new(&mut world.sim, world.fault_state.clone()).run(SECOND, 15 * SECOND, |_| ());
+    let mut world = World::filled(engine, seed, spec);
+    world.run_with_faults(15 * SECOND, |_| ());
     assert_no_violation(format_args!("seed {seed}"), world.finish());
     let report = world.until_planner_stops(1);
     let is_empty = report.hosts.iter().all(|host| !host.is_draining || host.replicas == 0);
@@ -299,10 +298,10 @@ fn run_random_faults<E: TestEngine>(seed: u64) -> [bool; 4] {
 }
 
 /// Runs `seeds`, and further seeds until each kind of action has occurred.
-fn check_random_faults<E: TestEngine>(seeds: Range<u64>) {
+fn check_random_faults(engine: TestEngine, seeds: Range<u64>) {
     let mut occurred = [false; 4];
     for seed in seeds.start..seeds.end + 6 {
-        let actions = run_random_faults::<E>(seed);
+        let actions = run_random_faults(engine, seed);
         println!("seed {seed} keeps all properties; transfers, moves, splits, replacements: {actions:?}");
         occurred = std::array::from_fn(|kind| occurred[kind] || actions[kind]);
         if seed + 1 >= seeds.end && occurred == [true; 4] {
@@ -314,17 +313,17 @@ fn check_random_faults<E: TestEngine>(seeds: Range<u64>) {
 
 #[test]
 fn random_faults_with_planner_on_raft_keep_properties() {
-    check_random_faults::<Raft>(seeds(0..1));
+    check_random_faults(Raft, seeds(0..1));
 }
 
 #[test]
 fn random_faults_with_planner_on_multi_paxos_keep_properties() {
-    check_random_faults::<MultiPaxos>(seeds(1..2));
+    check_random_faults(MultiPaxos, seeds(1..2));
 }
 
 #[test]
 #[ignore = "takes long"]
 fn many_seeds_with_planner_keep_properties() {
-    check_random_faults::<Raft>(seeds(0..6));
-    check_random_faults::<MultiPaxos>(seeds(0..6));
+    check_random_faults(Raft, seeds(0..6));
+    check_random_faults(MultiPaxos, seeds(0..6));
 }

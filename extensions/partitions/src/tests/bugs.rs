@@ -4,10 +4,9 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use quorate::{MultiPaxos, Raft};
-
 use super::properties::{self, Property};
 use super::storages::{self, Disk, Memory};
+use super::world::TestEngine::{MultiPaxos, Raft};
 use super::world::Violations;
 use super::{balancing, reports, scripted};
 use super::{recovery, restarts};
@@ -18,10 +17,10 @@ type Bug = (&'static str, Property, fn() -> Violations);
 
 #[rustfmt::skip] // a table
 const BUGS: &[Bug] = &[
-    ("shard/reads-any-key", properties::LINEARIZABLE, scripted::old_map::<Raft>),
-    ("shard/writes-any-key", properties::ONCE, scripted::old_map::<Raft>),
-    ("shard/sealed-keys-served", properties::ONE_GROUP, scripted::split_under_load::<Raft>),
-    ("shard/snapshot-without-the-half", properties::CONVERGES, scripted::power_loss_with_sealed_half::<Raft>),
+    ("shard/reads-any-key", properties::LINEARIZABLE, || scripted::old_map(Raft)),
+    ("shard/writes-any-key", properties::ONCE, || scripted::old_map(Raft)),
+    ("shard/sealed-keys-served", properties::ONE_GROUP, || scripted::split_under_load(Raft)),
+    ("shard/snapshot-without-the-half", properties::CONVERGES, || scripted::power_loss_with_sealed_half(Raft)),
     ("shard/retry-applied", properties::ONCE, storages::retries::<Memory>),
     ("shard/snapshot-without-responses", properties::ONCE, storages::retries::<Memory>),
     ("shard/responses-not-inherited", properties::ONCE, storages::retries::<Memory>),
@@ -30,30 +29,30 @@ const BUGS: &[Bug] = &[
     ("shard/page-out-of-order", properties::ONCE, storages::split_with_lost_chunks::<Disk>),
     ("shard/fenced-after-a-write", properties::ONCE, storages::write_before_fence::<Disk>),
     ("export/sealed-half-skipped", properties::LINEARIZABLE, storages::export_of_sealed_half::<Memory>),
-    ("map/old-range-kept", properties::ONE_PARTITION, scripted::split_under_load::<Raft>),
-    ("rpc/duplicates-executed", properties::ONCE, scripted::duplicates::<Raft>),
-    ("server/earlier-incarnation-forgotten", properties::ONCE, scripted::duplicates::<Raft>),
+    ("map/old-range-kept", properties::ONE_PARTITION, || scripted::split_under_load(Raft)),
+    ("rpc/duplicates-executed", properties::ONCE, || scripted::duplicates(Raft)),
+    ("server/earlier-incarnation-forgotten", properties::ONCE, || scripted::duplicates(Raft)),
     ("restore/opened-before-all-are-loaded", properties::RESTORED_WHOLE, super::backups::interrupted_restore),
-    ("router/unknown-outcome-repeated", properties::ONCE, scripted::lost_response::<Raft>),
+    ("router/unknown-outcome-repeated", properties::ONCE, || scripted::lost_response(Raft)),
     ("remote/unknown-outcome-repeated", properties::ONCE, super::remote_simulation::broken_connections),
     ("remote/acknowledged-too-early", properties::CONVERGES, super::remote_simulation::broken_connections),
     ("remote/unknown-outcome-forgotten", properties::ONCE, super::remote_simulation::lost_response_then_outage),
-    ("replica-manager/new-group-bootstrapped-again", properties::VOTES, scripted::power_loss_after_first_votes::<Raft>),
-    ("replica-manager/new-group-bootstrapped-again", properties::VOTES, scripted::power_loss_after_first_votes::<MultiPaxos>),
-    ("reconciler/released-too-early", properties::CONVERGES, scripted::split_under_load::<Raft>),
+    ("replica-manager/new-group-bootstrapped-again", properties::VOTES, || scripted::power_loss_after_first_votes(Raft)),
+    ("replica-manager/new-group-bootstrapped-again", properties::VOTES, || scripted::power_loss_after_first_votes(MultiPaxos)),
+    ("reconciler/released-too-early", properties::CONVERGES, || scripted::split_under_load(Raft)),
     ("reconciler/old-replica-promoted", properties::LOG_RETAINED, scripted::late_map),
-    ("reconciler/settled-at-once", properties::CONVERGES, scripted::last_copy::<Raft>),
-    ("replica-manager/stale-map-removes-logs", properties::LOG_RETAINED, restarts::restart_with_stale_map::<Raft>),
-    ("replica-manager/survivor-without-its-tail", properties::ONCE, recovery::map_without_split::<Raft>),
-    ("replica-manager/survivor-without-its-tail", properties::ONCE, recovery::map_without_split::<MultiPaxos>),
-    ("gossip/serves-before-asking", properties::FENCED, recovery::returning_hosts::<Raft>),
-    ("recovery/least-advanced-survivor", properties::SURVIVES, recovery::two_survivors::<Raft>),
-    ("recovery/stale-ranges-trusted", properties::CONVERGES, recovery::map_without_split::<Raft>),
-    ("recovery/unknown-group-dropped", properties::ONCE, recovery::map_without_split::<Raft>),
-    ("recovery/served-keys-copied", properties::ONE_GROUP, recovery::lost_new_group::<Raft>),
-    ("planner/leaders-exchanged", properties::BALANCED, balancing::rolling_restart::<Raft>),
-    ("planner/moves-in-progress-ignored", properties::MOVES_LIMITED, balancing::new_host::<Raft>),
-    ("report/dead-voter-counted", properties::REPORTS_FAULTS, reports::dead_hosts::<Raft>),
+    ("reconciler/settled-at-once", properties::CONVERGES, || scripted::last_copy(Raft)),
+    ("replica-manager/stale-map-removes-logs", properties::LOG_RETAINED, || restarts::restart_with_stale_map(Raft)),
+    ("replica-manager/survivor-without-its-tail", properties::ONCE, || recovery::map_without_split(Raft)),
+    ("replica-manager/survivor-without-its-tail", properties::ONCE, || recovery::map_without_split(MultiPaxos)),
+    ("gossip/serves-before-asking", properties::FENCED, || recovery::returning_hosts(Raft)),
+    ("recovery/least-advanced-survivor", properties::SURVIVES, || recovery::two_survivors(Raft)),
+    ("recovery/stale-ranges-trusted", properties::CONVERGES, || recovery::map_without_split(Raft)),
+    ("recovery/unknown-group-dropped", properties::ONCE, || recovery::map_without_split(Raft)),
+    ("recovery/served-keys-copied", properties::ONE_GROUP, || recovery::lost_new_group(Raft)),
+    ("planner/leaders-exchanged", properties::BALANCED, || balancing::rolling_restart(Raft)),
+    ("planner/moves-in-progress-ignored", properties::MOVES_LIMITED, || balancing::new_host(Raft)),
+    ("report/dead-voter-counted", properties::REPORTS_FAULTS, || reports::dead_hosts(Raft)),
 ];
 
 /// The bugs that only the tests in `map::tests` and `rpc::tests` catch.

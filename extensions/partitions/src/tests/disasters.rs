@@ -185,8 +185,8 @@ pub(super) enum Outcome {
 
 /// Runs random faults, and then loses 2 or 3 of the 5 hosts amid clients, splits and moves. Some lost hosts restart on empty disks at once, and
 /// the others return with their old disks after the recovery.
-pub(super) fn random_disaster<E: TestEngine>(seed: u64) -> (World, BTreeSet<Outcome>) {
-    let (mut world, _) = run_nemesis::<E>(seed, 4);
+pub(super) fn random_disaster(engine: TestEngine, seed: u64) -> (World, BTreeSet<Outcome>) {
+    let (mut world, _) = run_nemesis(engine, seed, 4);
     let mut random = Random::new(seed).stream("disaster", 0);
     world.sim.stop_faults();
     world.run_ok_on(1, async |actor| actor.partitions.ready().await);

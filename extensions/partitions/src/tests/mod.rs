@@ -28,9 +28,8 @@ mod world;
 
 use std::ops::Range;
 
-use quorate::{MultiPaxos, Raft};
-
-use self::nemesis::{FaultKinds, Nemesis, assert_all_occur};
+use self::nemesis::{FaultKinds, assert_all_occur};
+use self::world::TestEngine::{MultiPaxos, Raft};
 use self::world::{ClusterSpec, SECOND, TestEngine, Violations, World};
 use crate::{Map, Partition, Partitions};
 
@@ -47,22 +46,22 @@ fn assert_no_violation(what: impl std::fmt::Display, violations: Violations) {
 }
 
 /// Runs 5 hosts with clients, operators and random faults. Host 5 joins later. Every third seed uses hash partitions.
-fn run_nemesis<E: TestEngine>(seed: u64, seconds: u32) -> (World, FaultKinds) {
+fn run_nemesis(engine: TestEngine, seed: u64, seconds: u32) -> (World, FaultKinds) {
     let slots = (seed % 3 == 2).then_some(3);
-    let mut world = World::new::<E>(
+    let mut world = World::new(
+        engine,
         seed,
         ClusterSpec { first_hosts: 4, slots, has_operators: true, ..ClusterSpec::busy(5) },
     );
     world.sim.spawn(1, async |actor, _| actor.partitions.add_host(5, "").await);
-    let occurred =
-        Nemesis::new(&mut world.sim, world.fault_state.clone()).run(SECOND, seconds * SECOND, |_| ());
+    let occurred = world.run_with_faults(seconds * SECOND, |_| ());
     (world, occurred)
 }
 
-fn check_random_faults<E: TestEngine>(seeds: Range<u64>) {
+fn check_random_faults(engine: TestEngine, seeds: Range<u64>) {
     let (mut acknowledged, mut splits, mut moves) = (0, 0, 0);
     assert_all_occur(seeds.clone(), |seed| {
-        let (mut world, occurred) = run_nemesis::<E>(seed, 20);
+        let (mut world, occurred) = run_nemesis(engine, seed, 20);
         assert_no_violation(format_args!("seed {seed}"), world.finish());
         let map = world.map(1);
         acknowledged += world.history().acknowledged();
@@ -80,24 +79,24 @@ fn check_random_faults<E: TestEngine>(seeds: Range<u64>) {
 
 #[test]
 fn random_faults_on_raft_keep_properties() {
-    check_random_faults::<Raft>(seeds(0..2));
+    check_random_faults(Raft, seeds(0..2));
 }
 
 #[test]
 fn random_faults_on_multi_paxos_keep_properties() {
-    check_random_faults::<MultiPaxos>(seeds(0..2));
+    check_random_faults(MultiPaxos, seeds(0..2));
 }
 
 /// Takes about a minute in the test profile. `QUORATE_SEEDS` sets a higher number of seeds.
 #[test]
 #[ignore = "takes long"]
 fn many_seeds_keep_properties() {
-    check_random_faults::<Raft>(seeds(0..6));
-    check_random_faults::<MultiPaxos>(seeds(0..6));
+    check_random_faults(Raft, seeds(0..6));
+    check_random_faults(MultiPaxos, seeds(0..6));
     scripted::power_fails_amid_splits(seeds(0..48));
 }
 
 #[test]
 fn simulation_same_seed_gives_same_digest() {
-    assert_eq!(run_nemesis::<Raft>(1, 5).0.sim.digest(), run_nemesis::<Raft>(1, 5).0.sim.digest());
+    assert_eq!(run_nemesis(Raft, 1, 5).0.sim.digest(), run_nemesis(Raft, 1, 5).0.sim.digest());
 }

@@ -8,10 +8,13 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use consensus_api::{GroupId, NodeId};
-use node::{Host, HostConfig};
+use consensus_api::{Engine, GroupId, GroupStorage, NodeId};
+use node::{Host, HostConfig, NodeConfig};
+use storage_file::SharedFileLog;
 use testkit::Random;
-use testkit::hosts::{Fault, Health, ReplicaFault, ReplicaFaults, Simulation, Task};
+use testkit::hosts::{
+    Boot, BootError, Fault, Faulty, Health, ReplicaFault, ReplicaFaults, Simulation, SlowStorage, Task,
+};
 
 use super::{Map, Partition, Partitions};
 
@@ -111,18 +114,25 @@ impl FaultState {
         self.state.lock().unwrap()
     }
 
-    pub(crate) fn config_of(&self, host: NodeId) -> HostConfig {
-        HostConfig::default().rests(!self.state().without_heartbeats.contains(&host))
-    }
-
-    /// Removes the log that the host is scheduled to lose. Call it before the partitions start.
-    pub(crate) async fn apply_log_loss<E>(&self, host: &Host<(), E>) -> Result<(), consensus_api::Error> {
+    /// Starts a host that is subject to these faults, and removes the log that the host is due to
+    /// lose. `wrap` may add a checker to the storage.
+    pub(crate) async fn start_host<E: Engine, G: GroupStorage>(
+        &self,
+        Boot { process, storage, transport }: Boot<SharedFileLog>,
+        group_config: NodeConfig,
+        wrap: impl FnOnce(Faulty<SlowStorage<SharedFileLog>>) -> G,
+    ) -> Result<Host<(), E>, BootError> {
+        let storage = wrap(self.replica_faults.wrap(&process, storage));
+        let transport = self.replica_faults.wrap(&process, transport);
+        let config = HostConfig::default().rests(!self.state().without_heartbeats.contains(&process.id()));
+        let builder = process.host_builder("table", storage, transport).engine::<E>();
+        let host = builder.config(config).group_config(group_config).start()?;
         let due = self.state().losses_due.remove(&host.id());
         if let Some(group) = due.filter(|group| host.groups().contains(group)) {
             host.remove(group).await?;
             self.state().has_lost_a_log = true;
         }
-        Ok(())
+        Ok(host)
     }
 
     /// Returns true if clients and operators should pause, so that groups can quiesce.

@@ -5,7 +5,6 @@ use std::ops::Range;
 use std::time::Duration;
 
 use consensus_api::{GroupId, NodeId, Payload};
-use quorate::{MultiPaxos, Raft};
 use testkit::hosts::{ReplicaFault, Simulation};
 
 use super::actors::Actor;
@@ -13,6 +12,7 @@ use super::disasters::random_disaster;
 use super::properties::FENCED;
 use super::scripted::on_both_engines;
 use super::table::Lookup;
+use super::world::TestEngine::{MultiPaxos, Raft};
 use super::world::{ClusterSpec, SECOND, TestEngine, Violations, World};
 use super::{assert_no_violation, seeds};
 use crate::map::change::Change;
@@ -46,16 +46,16 @@ fn lose(world: &mut World, hosts: &[u64]) {
 }
 
 /// Returns a cluster with the map and the lower partition on 1, 2, 3, and the upper partition on 3, 4, 5.
-fn two_partitions<E: TestEngine>(seed: u64) -> World {
-    let mut world = World::filled::<E>(seed, ClusterSpec::quiet(5));
+fn two_partitions(engine: TestEngine, seed: u64) -> World {
+    let mut world = World::filled(engine, seed, ClusterSpec::quiet(5));
     world.run_ok_on(1, async |actor| actor.partitions.split("i").await);
     world.move_partition("i", &[(1, 4), (2, 5)]);
     world.write_all(1);
     world
 }
 
-fn lost_partition<E: TestEngine>() -> Violations {
-    let mut world = two_partitions::<E>(50);
+fn lost_partition(engine: TestEngine) -> Violations {
+    let mut world = two_partitions(engine, 50);
     assert!(world.plan_recovery(1, &[]).unwrap().is_empty());
     lose(&mut world, &[4]);
     let refusal = |world: &mut World, lost| world.plan_recovery(1, lost).unwrap_err().to_string();
@@ -77,8 +77,8 @@ fn lost_partition<E: TestEngine>() -> Violations {
     world.finish()
 }
 
-fn no_survivor<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(51, ClusterSpec::quiet(6));
+fn no_survivor(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 51, ClusterSpec::quiet(6));
     world.run_ok_on(1, async |actor| actor.partitions.split("i").await);
     world.move_partition("i", &[(1, 4), (2, 5), (3, 6)]);
     lose(&mut world, &[4, 5]);
@@ -102,9 +102,9 @@ fn no_survivor<E: TestEngine>() -> Violations {
 }
 
 /// The survivor restarts, so it does not know that its last entries are committed. Afterwards new hosts replace the lost hosts.
-fn last_host<E: TestEngine>() -> Violations {
+fn last_host(engine: TestEngine) -> Violations {
     let spec = ClusterSpec { first_hosts: 3, slots: Some(2), ..ClusterSpec::quiet(5) };
-    let mut world = World::filled::<E>(52, spec);
+    let mut world = World::filled(engine, 52, spec);
     lose(&mut world, &[1, 2, 3]);
     world.sim.start(3);
     let plan = world.recover(3, &[1, 2]);
@@ -123,8 +123,8 @@ fn last_host<E: TestEngine>() -> Violations {
 }
 
 /// Loses all voters of the map, and then the only voter of the next generation that has kept running.
-fn only_learners<E: TestEngine>() -> Violations {
-    let mut world = two_partitions::<E>(53);
+fn only_learners(engine: TestEngine) -> Violations {
+    let mut world = two_partitions(engine, 53);
     world.move_partition("a", &[(1, 4)]);
     lose(&mut world, &[1, 2, 3]);
     let plan = world.recover(5, &[1, 2, 3]);
@@ -138,8 +138,8 @@ fn only_learners<E: TestEngine>() -> Violations {
     world.finish()
 }
 
-fn wiped_voters<E: TestEngine>() -> Violations {
-    let mut world = two_partitions::<E>(54);
+fn wiped_voters(engine: TestEngine) -> Violations {
+    let mut world = two_partitions(engine, 54);
     world.move_partition("a", &[(1, 4)]);
     world.sim.run_for(SECOND);
     (1..=3).for_each(|host| world.wipe(host));
@@ -153,8 +153,8 @@ fn wiped_voters<E: TestEngine>() -> Violations {
 }
 
 /// The only surviving map does not know 2 splits and their groups.
-pub(super) fn map_without_split<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(55, ClusterSpec::quiet(3));
+pub(super) fn map_without_split(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 55, ClusterSpec::quiet(3));
     world.with_stale_map_log(3, async |Actor { partitions, .. }| {
         partitions.split("i").await?;
         partitions.split("m").await
@@ -171,8 +171,8 @@ pub(super) fn map_without_split<E: TestEngine>() -> Violations {
 }
 
 /// The survivor of the lower partition has missed a split, whose upper partition is healthy and has newer writes.
-fn survivor_without_split<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(56, ClusterSpec::quiet(5));
+fn survivor_without_split(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 56, ClusterSpec::quiet(5));
     let lower = world.group_of("a");
     world.run_ok_on(1, async move |actor| actor.partitions.transfer_leader(lower, 1).await);
     world.sim.run_for(SECOND);
@@ -195,8 +195,8 @@ fn survivor_without_split<E: TestEngine>() -> Violations {
 }
 
 /// Host 3 was down while its replica moved to host 4, and still has its stale log.
-pub(super) fn two_survivors<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(57, ClusterSpec::quiet(4));
+pub(super) fn two_survivors(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 57, ClusterSpec::quiet(4));
     lose(&mut world, &[3]);
     world.sim.run_for(5 * SECOND);
     world.move_partition("a", &[(3, 4)]);
@@ -210,8 +210,8 @@ pub(super) fn two_survivors<E: TestEngine>() -> Violations {
 }
 
 /// The new group of a split loses its quorum before the old group has sealed the keys.
-pub(super) fn lost_new_group<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(58, ClusterSpec::quiet(3));
+pub(super) fn lost_new_group(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 58, ClusterSpec::quiet(3));
     lose(&mut world, &[3]);
     world.sim.run_for(5 * SECOND);
     let split = Change::Split { at: "i".into(), initial_members: vec![NodeId(1), NodeId(2)] };
@@ -232,8 +232,8 @@ pub(super) fn lost_new_group<E: TestEngine>() -> Violations {
 }
 
 /// Loses the quorum amid a split, and then the caller at a later and later point of the recovery.
-fn interrupted<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(59, ClusterSpec::quiet(3));
+fn interrupted(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 59, ClusterSpec::quiet(3));
     world.sim.run_for(SECOND);
     world.split_until(1, "i", Stage::Opening);
     world.sim.run_for(SECOND / 10);
@@ -263,8 +263,8 @@ fn interrupted<E: TestEngine>() -> Violations {
 }
 
 /// The lost hosts are a majority of the old map and of the old partition, and are far from the survivor.
-pub(super) fn returning_hosts<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(60, ClusterSpec::quiet(3));
+pub(super) fn returning_hosts(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 60, ClusterSpec::quiet(3));
     lose(&mut world, &[1, 2]);
     world.recover(3, &[1, 2]);
     world.write_all(3);
@@ -285,9 +285,9 @@ pub(super) fn returning_hosts<E: TestEngine>() -> Violations {
 }
 
 /// The lost hosts have never run this program, so the map, which has a quorum, cannot agree on its version.
-fn old_release<E: TestEngine>() -> Violations {
+fn old_release(engine: TestEngine) -> Violations {
     RUNS_RELEASE.set(true);
-    let mut world = two_partitions::<E>(61);
+    let mut world = two_partitions(engine, 61);
     lose(&mut world, &[1, 2, 3, 4, 5]);
     RUNS_RELEASE.set(false);
     (1..=3).for_each(|host| world.sim.start(host));
@@ -300,10 +300,10 @@ fn old_release<E: TestEngine>() -> Violations {
     world.finish()
 }
 
-fn check_random_disasters<E: TestEngine>(seeds: Range<u64>) -> usize {
+fn check_random_disasters(engine: TestEngine, seeds: Range<u64>) -> usize {
     let mut outcomes = BTreeSet::new();
     for seed in seeds {
-        let (mut world, reached) = random_disaster::<E>(seed);
+        let (mut world, reached) = random_disaster(engine, seed);
         assert_no_violation(format_args!("seed {seed}"), world.finish());
         println!("seed {seed} keeps all properties after {reached:?}");
         outcomes.extend(reached);
@@ -313,21 +313,21 @@ fn check_random_disasters<E: TestEngine>(seeds: Range<u64>) -> usize {
 
 #[test]
 fn random_disasters_keep_properties() {
-    check_random_disasters::<Raft>(seeds(0..1));
-    check_random_disasters::<MultiPaxos>(seeds(2..3));
+    check_random_disasters(Raft, seeds(0..1));
+    check_random_disasters(MultiPaxos, seeds(2..3));
 }
 
 #[test]
 #[ignore = "takes long"]
 fn many_random_disasters_keep_properties_and_reach_all_outcomes() {
-    assert_eq!(check_random_disasters::<Raft>(seeds(0..12)), 5);
-    assert_eq!(check_random_disasters::<MultiPaxos>(seeds(0..12)), 5);
+    assert_eq!(check_random_disasters(Raft, seeds(0..12)), 5);
+    assert_eq!(check_random_disasters(MultiPaxos, seeds(0..12)), 5);
 }
 
 /// Logs hold these bytes.
 #[test]
 fn recovery_step_encoding_is_stable() {
-    let old = World::filled::<Raft>(62, ClusterSpec { slots: Some(1), ..ClusterSpec::quiet(1) })
+    let old = World::filled(Raft, 62, ClusterSpec { slots: Some(1), ..ClusterSpec::quiet(1) })
         .map(1)
         .partitions()[0]
         .clone();

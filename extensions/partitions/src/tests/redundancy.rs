@@ -1,11 +1,11 @@
 //! Tests of a split while a host is down: no key may end up in a group with fewer voters.
 
 use consensus_api::NodeId;
-use quorate::{MultiPaxos, Raft};
 
 use super::actors::Actor;
 use super::assert_no_violation;
 use super::scripted::on_both_engines;
+use super::world::TestEngine::{MultiPaxos, Raft};
 use super::world::{ClusterSpec, SECOND, TestEngine, Violations, World};
 use crate::Error;
 use crate::map::change::Change;
@@ -19,8 +19,8 @@ on_both_engines! {
     split_bootstrapped_by_majority_seals_after_all_vote => majority_as_initial_members,
 }
 
-fn without_host_3<E: TestEngine>(seed: u64) -> World {
-    let mut world = World::filled::<E>(seed, ClusterSpec::quiet(3));
+fn without_host_3(engine: TestEngine, seed: u64) -> World {
+    let mut world = World::filled(engine, seed, ClusterSpec::quiet(3));
     world.sim.crash(3);
     world.sim.run_for(5 * SECOND);
     world
@@ -36,8 +36,8 @@ fn swap_failed_host(mut world: World) -> Violations {
     world.finish()
 }
 
-fn host_down<E: TestEngine>() -> Violations {
-    let mut world = without_host_3::<E>(20);
+fn host_down(engine: TestEngine) -> Violations {
+    let mut world = without_host_3(engine, 20);
     let outcome = world.on(1, async |actor| actor.partitions.split("i").await);
     let Err(Error::Unavailable { reason }) = &outcome else { panic!("{outcome:?}") };
     assert!(reason.starts_with("host 3 does not respond"), "{reason}");
@@ -46,8 +46,8 @@ fn host_down<E: TestEngine>() -> Violations {
     swap_failed_host(world)
 }
 
-fn starting_host<E: TestEngine>() -> Violations {
-    let mut world = without_host_3::<E>(23);
+fn starting_host(engine: TestEngine) -> Violations {
+    let mut world = without_host_3(engine, 23);
     let split = world.sim.spawn(1, async |actor, _| actor.partitions.split("i").await);
     world.sim.run_for(2 * SECOND);
     world.sim.start(3);
@@ -57,8 +57,8 @@ fn starting_host<E: TestEngine>() -> Violations {
 }
 
 /// While the split waits for host 3, host 1 loses its log of the new group.
-fn failed_initial_member<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(3, ClusterSpec::quiet(3));
+fn failed_initial_member(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 3, ClusterSpec::quiet(3));
     world.split_until(1, "i", Stage::Bootstrapping);
     world.sim.crash(3);
     world.sim.run_for(15 * SECOND);
@@ -71,8 +71,8 @@ fn failed_initial_member<E: TestEngine>() -> Violations {
     violations
 }
 
-fn drained_initial_member<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(21, ClusterSpec::quiet(4));
+fn drained_initial_member(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 21, ClusterSpec::quiet(4));
     world.split_until(1, "i", Stage::Bootstrapping);
     world.sim.crash(3);
     world.sim.run_for(5 * SECOND);
@@ -88,8 +88,8 @@ fn drained_initial_member<E: TestEngine>() -> Violations {
 }
 
 /// Hosts of version 0.1.1 record such splits.
-fn majority_as_initial_members<E: TestEngine>() -> Violations {
-    let mut world = without_host_3::<E>(22);
+fn majority_as_initial_members(engine: TestEngine) -> Violations {
+    let mut world = without_host_3(engine, 22);
     let split = Change::Split { at: "i".into(), initial_members: vec![NodeId(1), NodeId(2)] };
     world.run_ok_on(1, async |actor| actor.partitions.context().change(split).await);
     world.sim.run_for(10 * SECOND);

@@ -9,15 +9,14 @@ use std::time::Duration;
 use client::{Extension, Permission};
 use consensus_api::{Error as CallError, NodeId, Payload};
 use futures::future::{BoxFuture, join_all};
-use quorate::{MultiPaxos, Raft};
 use testkit::Random;
 use testkit::hosts::{Process, Simulation};
 use testkit::linearizability::Call;
 
 use super::actors::{Actor, all_keys};
-use super::nemesis::Nemesis;
 use super::properties::{CONVERGES, ONCE, Write, WriteOutcome};
 use super::table::{Append, Lookup, Rows, Table};
+use super::world::TestEngine::{MultiPaxos, Raft};
 use super::world::{ClusterSpec, SECOND, TestEngine, Violations, World};
 use super::{assert_no_violation, seeds};
 use crate::remote::connection::{Connection, Connector};
@@ -220,11 +219,11 @@ impl RemoteActor {
 }
 
 /// Runs remote clients with operators and random faults. Returns the violations, and the number of acknowledged writes.
-fn random_faults<E: TestEngine>(seed: u64) -> (Violations, usize) {
+fn random_faults(engine: TestEngine, seed: u64) -> (Violations, usize) {
     let slots = (seed % 3 == 2).then_some(3);
     let spec = ClusterSpec { first_hosts: 4, slots, has_operators: true, ..ClusterSpec::quiet(5) };
     let (mut world, ports, acknowledged) =
-        (World::new::<E>(seed, spec), Ports::default(), Arc::new(Mutex::new(0)));
+        (World::new(engine, seed, spec), Ports::default(), Arc::new(Mutex::new(0)));
     world.sim.spawn(1, async |actor, _| actor.partitions.add_host(5, "").await);
     let start = |sim: &mut Simulation<Actor>| {
         for host in ports.open_all(sim) {
@@ -238,15 +237,15 @@ fn random_faults<E: TestEngine>(seed: u64) -> (Violations, usize) {
     };
     world.sim.run_for(SECOND);
     start(&mut world.sim);
-    Nemesis::new(&mut world.sim, world.fault_state.clone()).run(SECOND, 15 * SECOND, start);
+    world.run_with_faults(15 * SECOND, start);
     let violations = world.finish();
     (violations, *acknowledged.lock().unwrap())
 }
 
-fn check_random_faults<E: TestEngine>(seeds: Range<u64>) {
+fn check_random_faults(engine: TestEngine, seeds: Range<u64>) {
     let mut acknowledged = 0;
     for seed in seeds {
-        let (violations, count) = random_faults::<E>(seed);
+        let (violations, count) = random_faults(engine, seed);
         assert_no_violation(format_args!("seed {seed}"), violations);
         acknowledged += count;
     }
@@ -256,19 +255,19 @@ fn check_random_faults<E: TestEngine>(seeds: Range<u64>) {
 
 #[test]
 fn remote_clients_under_random_faults_keep_properties() {
-    check_random_faults::<Raft>(seeds(0..1));
+    check_random_faults(Raft, seeds(0..1));
 }
 
 #[test]
 #[ignore = "takes long"]
 fn remote_clients_with_many_seeds_keep_properties() {
-    check_random_faults::<Raft>(seeds(1..6));
-    check_random_faults::<MultiPaxos>(seeds(0..6));
+    check_random_faults(Raft, seeds(1..6));
+    check_random_faults(MultiPaxos, seeds(0..6));
 }
 
 /// Every third connection breaks, while a range splits. The hosts are healthy, so every exactly-once command must be acknowledged.
 pub(super) fn broken_connections() -> Violations {
-    let (mut world, ports) = (World::filled::<Raft>(1, ClusterSpec::quiet(4)), Ports::default());
+    let (mut world, ports) = (World::filled(Raft, 1, ClusterSpec::quiet(4)), Ports::default());
     ports.open_all(&mut world.sim);
     world.sim.spawn(1, async |actor, process| {
         process.sleep(SECOND / 10).await;
@@ -295,7 +294,7 @@ fn remote_command_with_broken_connections_is_applied_once() {
 
 /// The response to a command is lost, and then the client reaches no host until the command times out.
 pub(super) fn lost_response_then_outage() -> Violations {
-    let (mut world, ports) = (World::filled::<Raft>(1, ClusterSpec::quiet(4)), Ports::default());
+    let (mut world, ports) = (World::filled(Raft, 1, ClusterSpec::quiet(4)), Ports::default());
     ports.open_all(&mut world.sim);
     world.on(4, async move |actor| {
         let remote = RemoteActor { client: ports.connect(&actor.process, u64::MAX).await.unwrap(), actor };
@@ -317,7 +316,7 @@ fn remote_command_without_response_has_unknown_outcome() {
 #[test]
 fn remote_client_with_wrong_clock_uses_time_of_hosts() {
     const YEAR_MS: i64 = 365 * 24 * 3_600_000;
-    let (mut world, ports) = (World::filled::<Raft>(1, ClusterSpec::quiet(5)), Ports::default());
+    let (mut world, ports) = (World::filled(Raft, 1, ClusterSpec::quiet(5)), Ports::default());
     ports.open_all(&mut world.sim);
     // Host 1 is the first address of the client, which runs on host 5.
     world.sim.set_wall(1, YEAR_MS, None);

@@ -1,7 +1,6 @@
 //! Tests of the report in the simulator: its content under faults, and its cost in an idle cluster.
 
-use consensus_api::{Engine, NodeId};
-use quorate::{MultiPaxos, Raft};
+use consensus_api::NodeId;
 use testkit::hosts::{ReplicaFault, Simulation};
 
 use super::actors::Actor;
@@ -9,6 +8,7 @@ use super::assert_no_violation;
 use super::properties::REPORTS_FAULTS;
 use super::scripted::on_both_engines;
 use super::table::{Append, STUCK, VALUE_BYTES};
+use super::world::TestEngine::{MultiPaxos, Raft};
 use super::world::{ClusterSpec, SECOND, TestEngine, Violations, World};
 use crate::{GroupHealth, HostState, Map, PlannerConfig, ReplicaRole, Report};
 
@@ -18,12 +18,12 @@ on_both_engines! {
     idle_cluster_stays_quiescent_under_reports_and_planner => idle,
 }
 
-fn busy_partition<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(40, ClusterSpec::quiet(4));
+fn busy_partition(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 40, ClusterSpec::quiet(4));
     let (group, leader) = (Map::FIRST_GROUP, world.leader_of(Map::FIRST_GROUP));
     let lagging = NodeId(leader % 3 + 1);
     // In Multi-Paxos, the match index includes the chosen entries in memory, so a stalled disk causes no lag.
-    let fault = if E::NAME == Raft::NAME { ReplicaFault::Stalled } else { ReplicaFault::Deaf };
+    let fault = if engine == Raft { ReplicaFault::Stalled } else { ReplicaFault::Deaf };
     // The load is from 2 hosts, for 21 seconds: 2 writes and 4 reads a second.
     for second in 0..21 {
         if second == 18 {
@@ -62,9 +62,9 @@ fn busy_partition<E: TestEngine>() -> Violations {
 }
 
 /// The map is on hosts 1, 2, 3. The partitions are on 1, 2, 3, on 1, 4, 5, and on 2, 3, 4.
-pub(super) fn dead_hosts<E: TestEngine>() -> Violations {
+pub(super) fn dead_hosts(engine: TestEngine) -> Violations {
     use GroupHealth::{Healthy, NoQuorum, UnderReplicated};
-    let mut world = World::filled::<E>(41, ClusterSpec { slots: Some(3), ..ClusterSpec::quiet(5) });
+    let mut world = World::filled(engine, 41, ClusterSpec { slots: Some(3), ..ClusterSpec::quiet(5) });
     world.sim.run_for(6 * SECOND);
     let expect = |world: &mut World, health: [GroupHealth; 4]| -> Report {
         let report = world.report(5);
@@ -91,9 +91,9 @@ pub(super) fn dead_hosts<E: TestEngine>() -> Violations {
 }
 
 /// Checks that no replica of a partition wakes in an idle cluster. Returns the bytes per second that all hosts send together.
-fn idle_traffic<E: TestEngine>(partitions: u32, planner: fn(PlannerConfig) -> PlannerConfig) -> u64 {
+fn idle_traffic(engine: TestEngine, partitions: u32, planner: fn(PlannerConfig) -> PlannerConfig) -> u64 {
     let mut world =
-        World::new::<E>(42, ClusterSpec { slots: Some(partitions), planner, ..ClusterSpec::quiet(3) });
+        World::new(engine, 42, ClusterSpec { slots: Some(partitions), planner, ..ClusterSpec::quiet(3) });
     world.run_ok_on(1, async |actor| actor.partitions.ready().await);
     world.sim.run_for(30 * SECOND);
     let is_awake = |sim: &Simulation<Actor>| {
@@ -111,7 +111,7 @@ fn idle_traffic<E: TestEngine>(partitions: u32, planner: fn(PlannerConfig) -> Pl
 
 #[test]
 fn report_counts_stuck_locks_of_each_partition() {
-    let mut world = World::new::<Raft>(43, ClusterSpec::quiet(4));
+    let mut world = World::new(Raft, 43, ClusterSpec::quiet(4));
     let report = world.run_ok_on(4, async |Actor { partitions, .. }| {
         partitions.propose(Append(vec![STUCK.into()], 1)).await?;
         partitions.split("m").await?;
@@ -124,15 +124,15 @@ fn all_enabled(config: PlannerConfig) -> PlannerConfig {
     config.balance_replicas(true).split_ranges(true).replace_after(Some(600 * SECOND))
 }
 
-fn idle<E: TestEngine>() -> Violations {
-    idle_traffic::<E>(6, all_enabled);
+fn idle(engine: TestEngine) -> Violations {
+    idle_traffic(engine, 6, all_enabled);
     Violations::new()
 }
 
 #[test]
 #[ignore = "takes long"]
 fn idle_cluster_with_1000_partitions_sends_little() {
-    let bytes = idle_traffic::<Raft>(1000, all_enabled);
+    let bytes = idle_traffic(Raft, 1000, all_enabled);
     println!("all hosts together send {bytes} bytes a second");
     assert!(bytes < 16_000);
 }

@@ -1,11 +1,11 @@
 //! Tests of hosts that restart: without a quorum of the map, one after another, and on empty disks.
 
 use consensus_api::{GroupId, NodeId};
-use quorate::{MultiPaxos, Raft};
 
 use super::actors::Actor;
 use super::assert_no_violation;
 use super::scripted::on_both_engines;
+use super::world::TestEngine::{MultiPaxos, Raft};
 use super::world::{ClusterSpec, SECOND, TestEngine, Violations, World};
 use crate::Error;
 use crate::map::placement::Stage;
@@ -19,8 +19,8 @@ on_both_engines! {
 }
 
 /// The map is on 1, 2, 3, and a partition on 3, 4, 5. Host 6 has no replica, so its commands cross hosts.
-fn restart_without_map_quorum<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(40, ClusterSpec::quiet(6));
+fn restart_without_map_quorum(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 40, ClusterSpec::quiet(6));
     world.move_partition("a", &[(1, 4), (2, 5)]);
     world.sim.run_for(2 * SECOND);
     (1..=2).for_each(|host| world.sim.crash(host));
@@ -35,8 +35,8 @@ fn restart_without_map_quorum<E: TestEngine>() -> Violations {
 }
 
 /// Host 4 gets a replica by a map that is not in its log, and restarts with the earlier map.
-pub(super) fn restart_with_stale_map<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(41, ClusterSpec::quiet(4));
+pub(super) fn restart_with_stale_map(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 41, ClusterSpec::quiet(4));
     let group = world.group_of("a");
     world.with_stale_map_log(4, async move |actor| actor.partitions.move_replica(group, 3, 4).await);
     world.sim.crash(4);
@@ -47,8 +47,8 @@ pub(super) fn restart_with_stale_map<E: TestEngine>() -> Violations {
 }
 
 /// Each host is stopped as soon as the previous host has caught up. Host 3 was down during the last steps of each split.
-fn rolling_restart<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(42, ClusterSpec::quiet(3));
+fn rolling_restart(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 42, ClusterSpec::quiet(3));
     for (at, wiped) in [("i", 1), ("e", 2)] {
         world.split_until(1, at, Stage::Opening);
         world.sim.crash(3);
@@ -72,8 +72,8 @@ fn rolling_restart<E: TestEngine>() -> Violations {
     world.finish()
 }
 
-fn rolling_wipe<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(43, ClusterSpec { slots: Some(3), ..ClusterSpec::busy(3) });
+fn rolling_wipe(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 43, ClusterSpec { slots: Some(3), ..ClusterSpec::busy(3) });
     for host in 1..=3 {
         world.wipe(host);
         world.sim.start(host);
@@ -82,9 +82,9 @@ fn rolling_wipe<E: TestEngine>() -> Violations {
     world.finish()
 }
 
-fn new_id<E: TestEngine>() -> Violations {
+fn new_id(engine: TestEngine) -> Violations {
     let spec = ClusterSpec { first_hosts: 3, slots: Some(3), ..ClusterSpec::quiet(4) };
-    let mut world = World::filled::<E>(44, spec);
+    let mut world = World::filled(engine, 44, spec);
     let replace = async |actor: Actor| actor.partitions.replace_host(3, 4, "").await;
     let refused = world.on(1, replace);
     assert!(

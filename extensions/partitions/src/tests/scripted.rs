@@ -6,12 +6,12 @@ use std::ops::Range;
 use std::time::Duration;
 
 use consensus_api::{GroupId, NodeId, Payload};
-use quorate::{MultiPaxos, Raft};
 use testkit::hosts::{NetworkFaults, ReplicaFault, Task};
 
 use super::actors::Actor;
 use super::assert_no_violation;
 use super::table::{Append, Lookup};
+use super::world::TestEngine::{MultiPaxos, Raft};
 use super::world::{ClusterSpec, SECOND, TestEngine, Violations, World};
 use crate::map::placement::Stage;
 use crate::shard::request::{ShardCommand, command_bytes};
@@ -28,8 +28,8 @@ macro_rules! on_both_engines {
     ($($test:ident => $script:ident,)*) => {$(
         #[test]
         fn $test() {
-            assert_no_violation("Raft", $script::<Raft>());
-            assert_no_violation("Multi-Paxos", $script::<MultiPaxos>());
+            assert_no_violation("Raft", $script(Raft));
+            assert_no_violation("Multi-Paxos", $script(MultiPaxos));
         }
     )*};
 }
@@ -55,8 +55,8 @@ on_both_engines! {
 }
 
 /// Resets the routers of a host with replicas and a host without to the maps from before a split and before a move.
-pub(super) fn old_map<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(1, ClusterSpec::quiet(5));
+pub(super) fn old_map(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 1, ClusterSpec::quiet(5));
     world.run_ok_on(1, async |actor| actor.partitions.ready().await);
     let first = world.map(1);
     world.run_ok_on(1, async |actor| actor.partitions.split("i").await);
@@ -90,8 +90,8 @@ pub(super) fn old_map<E: TestEngine>() -> Violations {
 }
 
 /// A member misses the seal and the release, and catches up with the old group by a snapshot. Finally both groups need its vote.
-pub(super) fn lagging_member<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(2, ClusterSpec::quiet(3));
+pub(super) fn lagging_member(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 2, ClusterSpec::quiet(3));
     world.split_until(1, "i", Stage::Opening);
     world.sim.crash(3);
     world.sim.run_for(5 * SECOND);
@@ -110,8 +110,8 @@ pub(super) fn lagging_member<E: TestEngine>() -> Violations {
 }
 
 /// An initial member of the new group responds to probes, but does not run the group.
-pub(super) fn idle_initial_member<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(19, ClusterSpec::quiet(3));
+pub(super) fn idle_initial_member(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 19, ClusterSpec::quiet(3));
     let first = world.split_until(1, "i", Stage::Bootstrapping);
     let actor = world.sim.app(3).unwrap();
     assert!(world.sim.run_until(SECOND, |_| actor.partitions.context().replica(first).is_some()));
@@ -135,8 +135,8 @@ fn until_sealed(world: &mut World) -> u64 {
     leader
 }
 
-pub(super) fn power_loss_with_sealed_half<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(4, ClusterSpec::quiet(3));
+pub(super) fn power_loss_with_sealed_half(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 4, ClusterSpec::quiet(3));
     until_sealed(&mut world);
     let old = world.group_of("a");
     let snapshots = [1, 2, 3].map(|host| {
@@ -154,8 +154,8 @@ pub(super) fn power_loss_with_sealed_half<E: TestEngine>() -> Violations {
 }
 
 /// Transfers leadership during a split. The old leader keeps running, with its steps in flight.
-pub(super) fn deposed_amid_a_split<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(5, ClusterSpec::busy(3));
+pub(super) fn deposed_amid_a_split(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 5, ClusterSpec::busy(3));
     let (leader, old) = (until_sealed(&mut world), world.group_of("a"));
     world.run_ok_on(leader, async move |actor| {
         Ok(actor.partitions.context().replica(old).unwrap().transfer_leadership(None).await?)
@@ -166,8 +166,8 @@ pub(super) fn deposed_amid_a_split<E: TestEngine>() -> Violations {
 }
 
 /// Duplicates every frame within seconds, finally across a restart of the receiver. Host 4 has no replica.
-pub(super) fn duplicates<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(6, ClusterSpec::quiet(4));
+pub(super) fn duplicates(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 6, ClusterSpec::quiet(4));
     let doubling = NetworkFaults { doubled_one_in: 1, lateness_max: 10 * SECOND, ..NetworkFaults::RELIABLE };
     world.run_ok_on(4, async |actor| actor.partitions.ready().await);
     world.sim.set_network_faults(doubling.clone());
@@ -186,8 +186,8 @@ pub(super) fn duplicates<E: TestEngine>() -> Violations {
 }
 
 /// Restarts the host that executed a command before its response is delivered.
-pub(super) fn lost_response<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(7, ClusterSpec::quiet(4));
+pub(super) fn lost_response(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 7, ClusterSpec::quiet(4));
     world.write_all(4);
     let leader = world.leader_of(world.group_of("a"));
     world.sim.cut(leader, 4);
@@ -202,8 +202,8 @@ pub(super) fn lost_response<E: TestEngine>() -> Violations {
 }
 
 /// Moves the replicas so that no initial replica remains. Frames of the removed replicas arrive late.
-pub(super) fn away_and_back<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(8, ClusterSpec::busy(4));
+pub(super) fn away_and_back(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 8, ClusterSpec::busy(4));
     let group = world.group_of("a");
     world.sim.set_network_faults(NetworkFaults {
         doubled_one_in: 10,
@@ -218,8 +218,8 @@ pub(super) fn away_and_back<E: TestEngine>() -> Violations {
 }
 
 /// Moves 2 of 3 replicas concurrently.
-pub(super) fn last_copy<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(12, ClusterSpec::quiet(5));
+pub(super) fn last_copy(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 12, ClusterSpec::quiet(5));
     let group = world.group_of("a");
     for (from, to) in [(1, 4), (2, 5)] {
         world.sim.spawn(3, async move |actor, _| actor.partitions.move_replica(group, from, to).await);
@@ -232,7 +232,7 @@ pub(super) fn last_copy<E: TestEngine>() -> Violations {
 /// Host 4 receives no map updates while its replica is moved away and back. Then it receives only the first of the 2 moves. The script
 /// needs Raft, whose learners receive entries only from the leader.
 pub(super) fn late_map() -> Violations {
-    let mut world = World::filled::<Raft>(13, ClusterSpec::quiet(4));
+    let mut world = World::filled(Raft, 13, ClusterSpec::quiet(4));
     let group = world.group_of("a");
     world.run_ok_on(4, async move |actor| actor.partitions.move_replica(group, 3, 4).await);
     world.run_ok_on(1, async move |Actor { partitions, .. }| {
@@ -257,8 +257,8 @@ fn host_with_late_map_loses_no_vote() {
     assert_no_violation("Raft", late_map());
 }
 
-pub(super) fn learner_without_its_log<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(14, ClusterSpec::quiet(4));
+pub(super) fn learner_without_its_log(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 14, ClusterSpec::quiet(4));
     let group = world.group_of("a");
     let leader = world.leader_of(group);
     let replica = world.sim.app(leader).unwrap().partitions.context().replica(group).unwrap();
@@ -271,22 +271,22 @@ pub(super) fn learner_without_its_log<E: TestEngine>() -> Violations {
     world.finish()
 }
 
-pub(super) fn voter_without_its_log<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(17, ClusterSpec::quiet(3));
+pub(super) fn voter_without_its_log(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 17, ClusterSpec::quiet(3));
     let group = world.group_of("a");
     world.on(3, async move |actor| actor.lose_log(group).await);
     world.sim.kill(3);
     world.finish()
 }
 
-pub(super) fn split_under_load<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(15, ClusterSpec::busy(4));
+pub(super) fn split_under_load(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 15, ClusterSpec::busy(4));
     world.run_ok_on(4, async |actor| actor.partitions.split("i").await);
     world.finish()
 }
 
-pub(super) fn reverted_move<E: TestEngine>() -> Violations {
-    let mut world = World::filled::<E>(9, ClusterSpec::quiet(4));
+pub(super) fn reverted_move(engine: TestEngine) -> Violations {
+    let mut world = World::filled(engine, 9, ClusterSpec::quiet(4));
     let group = world.group_of("a");
     world.sim.crash(4);
     world.sim.spawn(1, async move |actor, _| actor.partitions.move_replica(group, 3, 4).await);
@@ -299,9 +299,9 @@ pub(super) fn reverted_move<E: TestEngine>() -> Violations {
 }
 
 /// Replaces a dead host that was also a voter of the map. Afterwards the cluster tolerates the loss of another host.
-pub(super) fn dead_host<E: TestEngine>() -> Violations {
+pub(super) fn dead_host(engine: TestEngine) -> Violations {
     let mut world =
-        World::filled::<E>(10, ClusterSpec { first_hosts: 3, slots: Some(3), ..ClusterSpec::quiet(4) });
+        World::filled(engine, 10, ClusterSpec { first_hosts: 3, slots: Some(3), ..ClusterSpec::quiet(4) });
     world.sim.crash(1);
     world.sim.run_for(5 * SECOND);
     world.run_ok_on(2, async |Actor { partitions, .. }| {
@@ -318,7 +318,7 @@ pub(super) fn dead_host<E: TestEngine>() -> Violations {
 
 #[test]
 fn requests_without_map_quorum_and_stale_reads_without_leader_succeed() {
-    let mut world = World::filled::<Raft>(11, ClusterSpec::quiet(5));
+    let mut world = World::filled(Raft, 11, ClusterSpec::quiet(5));
     let group = world.group_of("a");
     for (from, to) in [(1, 4), (2, 5)] {
         world.run_ok_on(1, async move |actor| actor.partitions.move_replica(group, from, to).await);
@@ -340,7 +340,7 @@ fn requests_without_map_quorum_and_stale_reads_without_leader_succeed() {
 
 #[test]
 fn command_across_seal_before_map_update_fails_as_apart() {
-    let mut world = World::filled::<Raft>(12, ClusterSpec::quiet(3));
+    let mut world = World::filled(Raft, 12, ClusterSpec::quiet(3));
     let leader = until_sealed(&mut world);
     for host in world.sim.nodes() {
         world.fault_state.replica_faults.set(
@@ -364,7 +364,7 @@ fn command_across_seal_before_map_update_fails_as_apart() {
 
 #[test]
 fn command_with_local_replica_sends_no_rpc() {
-    let mut world = World::filled::<Raft>(16, ClusterSpec::quiet(3));
+    let mut world = World::filled(Raft, 16, ClusterSpec::quiet(3));
     let group = world.group_of("a");
     let host = world.leader_of(group) % 3 + 1;
     let [routed, plain] = [true, false].map(|is_routed| {
@@ -392,8 +392,8 @@ const SPLIT_OPERATIONS: u64 = 40;
 
 /// Cuts the power during a split. The new group has its own log from its first vote on, and nothing that the old group does may replace
 /// that log. Returns the world, the new group, and whether the split was in progress when the old group's leader crashed.
-fn power_fails_amid_a_split<E: TestEngine>(seed: u64) -> (World, GroupId, bool) {
-    let mut world = World::filled::<E>(seed, ClusterSpec::quiet(3));
+fn power_fails_amid_a_split(engine: TestEngine, seed: u64) -> (World, GroupId, bool) {
+    let mut world = World::filled(engine, seed, ClusterSpec::quiet(3));
     let stage = if seed.is_multiple_of(4) { Stage::Bootstrapping } else { Stage::Opening };
     let new_group = world.split_until(1, "i", stage);
     // Even seeds crash all hosts, odd seeds only the leader.
@@ -412,8 +412,8 @@ fn power_fails_amid_a_split<E: TestEngine>(seed: u64) -> (World, GroupId, bool) 
 }
 
 /// Crashes all hosts after the new group has elected a leader, and before it has its keys.
-pub(super) fn power_loss_after_first_votes<E: TestEngine>() -> Violations {
-    let (mut world, _, was_in_progress) = power_fails_amid_a_split::<E>(6);
+pub(super) fn power_loss_after_first_votes(engine: TestEngine) -> Violations {
+    let (mut world, _, was_in_progress) = power_fails_amid_a_split(engine, 6);
     assert!(was_in_progress);
     world.finish()
 }
@@ -421,8 +421,8 @@ pub(super) fn power_loss_after_first_votes<E: TestEngine>() -> Violations {
 pub(super) fn power_fails_amid_splits(seeds: Range<u64>) {
     let (mut interrupted, mut voters) = (0, 0);
     for seed in seeds.clone() {
-        for script in [power_fails_amid_a_split::<Raft>, power_fails_amid_a_split::<MultiPaxos>] {
-            let (mut world, new_group, was_in_progress) = script(seed);
+        for engine in [Raft, MultiPaxos] {
+            let (mut world, new_group, was_in_progress) = power_fails_amid_a_split(engine, seed);
             assert_no_violation(format_args!("seed {seed}"), world.finish());
             assert_eq!(world.map(1).partitions().len(), 2, "seed {seed}");
             interrupted += usize::from(was_in_progress);
@@ -445,7 +445,7 @@ fn split_power_loss_at_any_point_loses_nothing() {
 #[ignore = "takes long"]
 fn hundreds_of_partitions_bootstrap_and_rebalance() {
     let mut world =
-        World::new::<Raft>(18, ClusterSpec { first_hosts: 3, slots: Some(200), ..ClusterSpec::quiet(4) });
+        World::new(Raft, 18, ClusterSpec { first_hosts: 3, slots: Some(200), ..ClusterSpec::quiet(4) });
     world.run_ok_on(1, async |actor| actor.partitions.ready().await);
     world.write_all(1);
     world.run_ok_on(1, async |Actor { partitions, .. }| {

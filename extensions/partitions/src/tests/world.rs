@@ -2,43 +2,36 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use consensus_api::{Engine, GroupId, NodeId};
 use node::{Host, NodeConfig};
 use quorate::config::MultiPaxosConfig;
 use quorate::{MultiPaxos, Raft};
-use testkit::hosts::{Boot, Setup, Simulation};
+use storage_file::SharedFileLog;
+use testkit::hosts::{Boot, BootError, Setup, Simulation};
 
 use super::actors::{Actor, all_keys};
 use super::files::Files;
-use super::nemesis::FaultState;
+use super::nemesis::{FaultKinds, FaultState, Nemesis};
 use super::properties::{CONVERGES, History, Property};
-use super::votes::VoteChecker;
+use super::table::{Lookup, Rows, Table};
 use crate::map::placement::Stage;
-use crate::{Error, Key, Map, Partitions, PartitionsConfig, PlannerConfig};
+use crate::{Error, Key, Map, Partition, Partitions, PartitionsBuilder, PartitionsConfig, PlannerConfig};
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 /// Timeout for convergence. Longer than the interval of membership audits plus the timeouts that follow an audit.
-const TIMEOUT: Duration = Duration::from_secs(90);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The first violation of each property.
 pub(crate) type Violations = BTreeMap<Property, String>;
 
-pub(crate) trait TestEngine: Engine<Options: Sync> {
-    fn options() -> Self::Options {
-        Self::Options::default()
-    }
-}
-
-impl TestEngine for Raft {}
-
-impl TestEngine for MultiPaxos {
-    /// Returns options with a small window, because each membership change fills the window.
-    fn options() -> MultiPaxosConfig {
-        MultiPaxosConfig::default().window_entries_max(8)
-    }
+/// The engine of a simulated cluster. It is a value, so that each script is compiled only once.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum TestEngine {
+    Raft,
+    MultiPaxos,
 }
 
 /// The shape and background load of a simulated cluster.
@@ -77,78 +70,56 @@ impl ClusterSpec {
     pub(crate) const fn busy(hosts: u64) -> Self {
         Self { has_clients: true, ..Self::quiet(hosts) }
     }
+
+    /// Describes the partitions of `host`.
+    fn partitions<E: Engine>(&self, host: &Host<(), E>) -> PartitionsBuilder<Table, (), E> {
+        let config = PartitionsConfig::default().planner((self.planner)(PlannerConfig::default()));
+        // Small chunks make a split take many steps.
+        let config = config.piece_bytes_max(8).inflight_pieces_max(2);
+        let mut builder = Partitions::open(host).hosts(1..=self.first_hosts).config(config);
+        if !self.zones.is_empty() {
+            builder = builder.zones((1_u64..).zip(self.zones.chars()));
+        }
+        match self.slots {
+            _ if host.id().0 > self.first_hosts => builder.join(),
+            Some(slots) => builder.by_hash(slots),
+            None => builder.by_range([""]),
+        }
+    }
 }
 
-/// A simulated cluster with its recorded history.
-pub(crate) struct World {
-    pub(crate) sim: Simulation<Actor>,
+/// Returns the options of all groups. Short logs make a lagging replica need a snapshot.
+pub(crate) fn short_logs() -> NodeConfig {
+    NodeConfig::default().snapshot_every_entries(12).keep_bytes(0)
+}
+
+/// A simulated cluster with its recorded history. `S` is the state of a partition.
+pub(crate) struct World<S: Partition = Table> {
+    pub(crate) sim: Simulation<Actor<S>>,
     pub(crate) fault_state: FaultState,
     history: Arc<Mutex<History>>,
 }
 
-impl World {
-    pub(crate) fn new<E: TestEngine>(seed: u64, spec: ClusterSpec) -> Self {
-        let (history, fault_state) = (Arc::<Mutex<History>>::default(), FaultState::default());
-        let shared = (history.clone(), fault_state.clone());
-        let mut setup = Setup::new(seed, spec.hosts);
+impl<S: Partition<Query = Lookup, Answer = Rows>> World<S> {
+    /// Creates `hosts` machines, and starts `program` on each.
+    pub(crate) fn with_program<F>(
+        seed: u64,
+        hosts: u64,
+        program: impl Fn(Boot<SharedFileLog>, Arc<Mutex<History>>, FaultState) -> F + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<Actor<S>, BootError>> + Send + 'static,
+    {
+        let history = Arc::<Mutex<History>>::default();
+        let fault_state = FaultState::default();
+        let mut setup = Setup::new(seed, hosts);
         setup.tells = std::env::var_os("QUORATE_TELL").is_some();
-        let sim = Simulation::new(setup, Files::new, move |Boot { process, storage, transport }| {
-            let (history, fault_state) = shared.clone();
-            async move {
-                // Short logs make a lagging replica need a snapshot, and small chunks make a split take many steps.
-                let groups = NodeConfig::default().snapshot_every_entries(12).keep_bytes(0);
-                let groups = (spec.group_config)(process.id(), groups);
-                let map = Arc::new(OnceLock::new());
-                let (storage, transport) = (
-                    fault_state.replica_faults.wrap(&process, storage),
-                    fault_state.replica_faults.wrap(&process, transport),
-                );
-                let storage =
-                    VoteChecker { storage, host: process.id(), history: history.clone(), map: map.clone() };
-                let host = Host::<()>::builder("table", process.id()).storage(storage).transport(transport);
-                let host = host.engine::<E>().group_config(groups).clock(process.clock());
-                let host =
-                    host.config(fault_state.config_of(process.id())).simulated(process.seed()).start()?;
-                fault_state.apply_log_loss(&host).await?;
-                let builder =
-                    Partitions::open(&host).engine_options(E::options()).hosts(1..=spec.first_hosts);
-                let config = PartitionsConfig::default().planner((spec.planner)(PlannerConfig::default()));
-                let builder = builder.config(config.piece_bytes_max(8).inflight_pieces_max(2));
-                let builder = if spec.zones.is_empty() {
-                    builder
-                } else {
-                    builder.zones((1_u64..).zip(spec.zones.chars()))
-                };
-                let builder = match spec.slots {
-                    _ if process.id().0 > spec.first_hosts => builder.join(),
-                    Some(slots) => builder.by_hash(slots),
-                    None => builder.by_range([""]),
-                };
-                let actor = Actor {
-                    partitions: builder.start()?,
-                    process,
-                    history,
-                    fault_state,
-                    logs: Arc::new(host),
-                };
-                map.get_or_init(|| actor.partitions.context().latest.clone());
-                if spec.has_clients {
-                    tokio::spawn(actor.clone().run_client());
-                }
-                if spec.has_operators {
-                    tokio::spawn(actor.clone().run_operator(spec.hosts));
-                }
-                Ok(actor)
-            }
+        let sim = Simulation::new(setup, Files::new, {
+            let history = history.clone();
+            let fault_state = fault_state.clone();
+            move |boot| program(boot, history.clone(), fault_state.clone())
         });
         Self { sim, fault_state, history }
-    }
-
-    /// Returns a world whose partitions serve, with a value at each key.
-    pub(crate) fn filled<E: TestEngine>(seed: u64, spec: ClusterSpec) -> Self {
-        let mut world = Self::new::<E>(seed, spec);
-        world.write_all(1);
-        world
     }
 
     pub(crate) fn history(&self) -> MutexGuard<'_, History> {
@@ -157,6 +128,120 @@ impl World {
 
     pub(crate) fn map(&self, host: u64) -> Arc<Map> {
         self.sim.app(host).map(|actor| actor.partitions.map()).unwrap_or_default()
+    }
+
+    /// Runs `work` on a host, and fails the test if the host is down.
+    pub(crate) fn on<T, F>(&mut self, host: u64, work: impl FnOnce(Actor<S>) -> F + Send + 'static) -> T
+    where
+        T: Send + 'static,
+        F: Future<Output = T> + Send + 'static,
+    {
+        let outcome = self.sim.call(host, |actor, _| work(actor));
+        outcome.unwrap_or_else(|| self.sim.fail(format!("host {host} is down")))
+    }
+
+    /// Runs `work` on a host like [`on`](Self::on), and fails the test if `work` returns an error.
+    pub(crate) fn run_ok_on<T, F>(
+        &mut self,
+        host: u64,
+        work: impl FnOnce(Actor<S>) -> F + Send + 'static,
+    ) -> T
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, Error>> + Send + 'static,
+    {
+        self.on(host, work).unwrap_or_else(|error| self.sim.fail(format!("{error}\n{}", self.state())))
+    }
+
+    /// Runs the [`Nemesis`] for `duration`, with a fault each second on average. Calls `meanwhile`
+    /// after each fault. Returns the kinds of faults that have occurred.
+    pub(crate) fn run_with_faults(
+        &mut self,
+        duration: Duration,
+        meanwhile: impl FnMut(&mut Simulation<Actor<S>>),
+    ) -> FaultKinds {
+        Nemesis::new(&mut self.sim, self.fault_state.clone()).run(SECOND, duration, meanwhile)
+    }
+
+    /// Stops all faults and clients, and waits until `divergence` describes no difference between
+    /// the hosts. Records a violation after the timeout.
+    pub(crate) fn await_convergence(&mut self, divergence: impl Fn(&Self) -> Option<String>) {
+        self.history().is_over = true;
+        self.sim.stop_faults();
+        // Lets the requests in flight complete.
+        self.sim.run_for(3 * SECOND);
+        let deadline = self.sim.now() + TIMEOUT;
+        while divergence(self).is_some() && self.sim.now() < deadline {
+            self.sim.run_for(SECOND / 2);
+        }
+        if let Some(divergence) = divergence(self) {
+            let state = self.state();
+            self.history().record_violation(CONVERGES, format!("{divergence}\n{state}"));
+        }
+    }
+
+    /// Checks the history against a last scan from `host`. Returns all violations of the run.
+    pub(crate) fn check_history(&mut self, host: u64) -> Violations {
+        match self.on(host, async |actor| actor.scan().await) {
+            Ok(rows) => self.history().check_once(&rows),
+            Err(error) => self.history().record_violation(CONVERGES, format!("the last scan fails: {error}")),
+        }
+        self.history().check_linearizable();
+        self.history().broken.clone()
+    }
+
+    /// Describes the maps and replicas of all hosts, for a failure message.
+    pub(crate) fn state(&self) -> String {
+        let mut state = String::new();
+        for actor in self.sim.nodes().into_iter().filter_map(|host| self.sim.app(host)) {
+            let (context, map) = (actor.partitions.context(), actor.partitions.map());
+            writeln!(state, "host {}, synced {}: {map}", context.id, context.is_synced()).unwrap();
+            let replicas =
+                map.groups().filter_map(|(group, _)| Some((group, context.replica(group)?.status())));
+            for (group, status) in
+                [(GroupId::ZERO, context.map_replica().status())].into_iter().chain(replicas)
+            {
+                let (members, warnings) = (&status.membership, &status.notes);
+                let members = (members.voters(), members.outgoing(), members.learners());
+                writeln!(state, "  group {group}: {status}; {members:?} {:?} {warnings:?}", status.stopped)
+                    .unwrap();
+            }
+        }
+        state
+    }
+}
+
+impl World {
+    pub(crate) fn new(engine: TestEngine, seed: u64, spec: ClusterSpec) -> Self {
+        Self::with_program(seed, spec.hosts, move |boot, history, fault_state| async move {
+            let groups = (spec.group_config)(boot.process.id(), short_logs());
+            let actor = match engine {
+                TestEngine::Raft => {
+                    Actor::start::<Raft>(boot, history, fault_state, groups, |host| spec.partitions(host))
+                        .await?
+                }
+                TestEngine::MultiPaxos => {
+                    // The window is small, because each membership change fills the window.
+                    let options = MultiPaxosConfig::default().window_entries_max(8);
+                    let open = |host: &Host<(), MultiPaxos>| spec.partitions(host).engine_options(options);
+                    Actor::start(boot, history, fault_state, groups, open).await?
+                }
+            };
+            if spec.has_clients {
+                tokio::spawn(actor.clone().run_client());
+            }
+            if spec.has_operators {
+                tokio::spawn(actor.clone().run_operator(spec.hosts));
+            }
+            Ok(actor)
+        })
+    }
+
+    /// Returns a world whose partitions serve, with a value at each key.
+    pub(crate) fn filled(engine: TestEngine, seed: u64, spec: ClusterSpec) -> Self {
+        let mut world = Self::new(engine, seed, spec);
+        world.write_all(1);
+        world
     }
 
     pub(crate) fn newest_map(&self) -> Arc<Map> {
@@ -175,25 +260,6 @@ impl World {
         };
         self.sim.run_until(TIMEOUT, |sim| leader(sim).is_some());
         leader(&self.sim).unwrap_or_else(|| self.sim.fail(format!("group {group} has no leader"))).0
-    }
-
-    /// Runs `work` on a host, and fails the test if the host is down.
-    pub(crate) fn on<T, F>(&mut self, host: u64, work: impl FnOnce(Actor) -> F + Send + 'static) -> T
-    where
-        T: Send + 'static,
-        F: Future<Output = T> + Send + 'static,
-    {
-        let outcome = self.sim.call(host, |actor, _| work(actor));
-        outcome.unwrap_or_else(|| self.sim.fail(format!("host {host} is down")))
-    }
-
-    /// Runs `work` on a host like [`on`](Self::on), and fails the test if `work` returns an error.
-    pub(crate) fn run_ok_on<T, F>(&mut self, host: u64, work: impl FnOnce(Actor) -> F + Send + 'static) -> T
-    where
-        T: Send + 'static,
-        F: Future<Output = Result<T, Error>> + Send + 'static,
-    {
-        self.on(host, work).unwrap_or_else(|error| self.sim.fail(format!("{error}\n{}", self.state())))
     }
 
     pub(crate) fn write_all(&mut self, host: u64) {
@@ -223,28 +289,12 @@ impl World {
 
     /// Stops all faults, waits until all changes are complete, and checks all properties.
     pub(crate) fn finish(&mut self) -> Violations {
-        self.history().is_over = true;
-        self.sim.stop_faults();
-        // Lets the requests in flight complete.
-        self.sim.run_for(3 * SECOND);
-        let deadline = self.sim.now() + TIMEOUT;
-        while self.divergence().is_some() && self.sim.now() < deadline {
-            self.sim.run_for(SECOND / 2);
-        }
-        if let Some(divergence) = self.divergence() {
-            let state = self.state();
-            self.history().record_violation(CONVERGES, format!("{divergence}\n{state}"));
-        }
+        self.await_convergence(Self::divergence);
         for host in self.sim.nodes() {
             self.on(host.0, async |actor| actor.audit().await);
         }
         let host = self.newest_map().hosts().last().unwrap_or(NodeId(1));
-        match self.on(host.0, async |actor| actor.scan().await) {
-            Ok(rows) => self.history().check_once(&rows),
-            Err(error) => self.history().record_violation(CONVERGES, format!("the last scan fails: {error}")),
-        }
-        self.history().check_linearizable();
-        self.history().broken.clone()
+        self.check_history(host.0)
     }
 
     /// Describes a difference between the hosts and a settled map, or returns `None` if they have converged.
@@ -276,25 +326,5 @@ impl World {
             });
             differs.map(|group| format!("group {group} has no leader or other members on host {host}"))
         })
-    }
-
-    /// Describes the maps and replicas of all hosts, for a failure message.
-    pub(crate) fn state(&self) -> String {
-        let mut state = String::new();
-        for actor in self.sim.nodes().into_iter().filter_map(|host| self.sim.app(host)) {
-            let (context, map) = (actor.partitions.context(), actor.partitions.map());
-            writeln!(state, "host {}, synced {}: {map}", context.id, context.is_synced()).unwrap();
-            let replicas =
-                map.groups().filter_map(|(group, _)| Some((group, context.replica(group)?.status())));
-            for (group, status) in
-                [(GroupId::ZERO, context.map_replica().status())].into_iter().chain(replicas)
-            {
-                let (members, warnings) = (&status.membership, &status.notes);
-                let members = (members.voters(), members.outgoing(), members.learners());
-                writeln!(state, "  group {group}: {status}; {members:?} {:?} {warnings:?}", status.stopped)
-                    .unwrap();
-            }
-        }
-        state
     }
 }

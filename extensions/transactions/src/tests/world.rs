@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use consensus_api::{Engine, NodeId, Queryable};
-use node::{Choice, Host, NodeConfig};
+use node::NodeConfig;
 use quorate::{MultiPaxos, Raft};
 use quorate_partitions::Partitions;
 use storage_file::SharedFileLog;
@@ -117,24 +117,14 @@ pub(super) struct World {
 
 type Opened = (Arc<dyn Route>, Option<Partitions<Tablet>>, CountQuiescent);
 
-async fn open<E: Engine + Choice>(
+async fn open<E: Engine>(
     boot: Boot<SharedFileLog>,
     fault_state: &FaultState,
     is_hashed: bool,
 ) -> Result<Opened, BootError> {
-    let Boot { process, storage, transport } = boot;
     // Snapshots are frequent, so that tablets with locks and decisions are restored from them.
     let config = NodeConfig::default().snapshot_every_entries(40).keep_bytes(1 << 10);
-    let host = Host::<()>::builder("table", process.id())
-        .storage(fault_state.replica_faults.wrap(&process, storage))
-        .transport(fault_state.replica_faults.wrap(&process, transport))
-        .engine::<E>()
-        .clock(process.clock())
-        .config(fault_state.config_of(process.id()))
-        .group_config(config)
-        .simulated(process.seed())
-        .start()?;
-    fault_state.apply_log_loss(&host).await?;
+    let host = fault_state.start_host::<E, _>(boot, config, |storage| storage).await?;
     let builder = Partitions::<Tablet>::open(&host).hosts(1..=HOSTS).copies(3);
     let builder =
         if is_hashed { builder.by_hash(4) } else { builder.by_range(CUTS.map(|cut| key(cut).to_vec())) };

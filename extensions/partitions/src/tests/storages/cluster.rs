@@ -2,30 +2,25 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{GroupId, NodeId, Payload};
-use node::{Host, NodeConfig, OnDisk};
+use node::{Host, OnDisk};
 use quorate::Raft;
 use tempfile::TempDir;
-use testkit::hosts::{Boot, Process, Setup, Simulation};
-use testkit::linearizability::Call;
 
 use super::disk_table::{DiskCommand, DiskTable};
 use crate::image::Image;
 use crate::router::Router;
 use crate::shard::once::{Once, RequestId};
-use crate::tests::actors::all_keys;
-use crate::tests::files::Files;
-use crate::tests::nemesis::{FaultState, HostProgram};
-use crate::tests::properties::{CONVERGES, History, ONCE, Write, WriteOutcome};
+use crate::tests::actors::{Actor, all_keys};
+use crate::tests::properties::{ONCE, Write, WriteOutcome};
 use crate::tests::table::{Append, Lookup, Rows, Table};
-use crate::tests::world::{SECOND, Violations};
-use crate::{Error, Key, KeyRange, Partition, Partitions, PartitionsBuilder, PartitionsConfig, Span, export};
+use crate::tests::world::{SECOND, Violations, World, short_logs};
+use crate::{Error, Key, Partition, Partitions, PartitionsBuilder, PartitionsConfig, export};
 
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(90);
 /// The limit of a command. It leaves 96 bytes for a chunk, so that a page with a long row needs several commands.
 const COMMAND_BYTES_MAX: usize = 2400;
 
@@ -76,61 +71,16 @@ impl Storage for Disk {
 /// The images of all partitions, each with its chunks.
 pub(crate) type Backup = Vec<(Image, Vec<Bytes>)>;
 
-/// An exactly-once command. Its value is its index in [`History::writes`].
+/// An exactly-once command. Its value is its index in `History::writes`.
 #[derive(Clone)]
 pub(crate) struct Request {
     pub(crate) id: RequestId,
     value: usize,
 }
 
-/// The tests' handle to one incarnation of a host.
-pub(crate) struct Client<S: Storage> {
-    pub(crate) partitions: Partitions<S>,
-    process: Process,
-    history: Arc<Mutex<History>>,
-    fault_state: FaultState,
-    host: Host<(), Raft>,
-}
-
-impl<S: Storage> Clone for Client<S> {
-    fn clone(&self) -> Self {
-        Self {
-            partitions: self.partitions.clone(),
-            process: self.process.clone(),
-            history: self.history.clone(),
-            fault_state: self.fault_state.clone(),
-            host: self.host.clone(),
-        }
-    }
-}
-
-impl<S: Storage> HostProgram for Client<S> {
-    type State = S;
-
-    fn partitions(&self) -> &Partitions<S> {
-        &self.partitions
-    }
-
-    fn quiescent_groups(&self) -> usize {
-        self.host.status().resting
-    }
-
-    fn keys() -> Vec<Vec<u8>> {
-        all_keys().map(|key| key.as_ref().to_vec()).collect()
-    }
-}
-
-impl<S: Storage> Client<S> {
+impl<S: Storage> Actor<S> {
     pub(crate) fn router(&self) -> &Router<S> {
         self.partitions.router()
-    }
-
-    pub(crate) const fn host(&self) -> &Host<(), Raft> {
-        &self.host
-    }
-
-    fn history(&self) -> MutexGuard<'_, History> {
-        self.history.lock().unwrap()
     }
 
     /// Records a new request. Each request has a client id of its own.
@@ -162,20 +112,14 @@ impl<S: Storage> Client<S> {
         result
     }
 
-    pub(crate) async fn write(&self, keys: &[&str]) -> Result<Request, Error> {
+    pub(crate) async fn write_once(&self, keys: &[&str]) -> Result<Request, Error> {
         let request = self.request(keys.iter().map(|key| Key::from(*key)).collect());
         let outcome = self.attempt(&request).await?;
         assert!(matches!(outcome, Once::Applied(_)), "{outcome:?}");
         Ok(request)
     }
 
-    pub(crate) async fn scan(&self) -> Result<Rows, Error> {
-        let (invoked, lookup) = (self.process.stamp(), |span: &Span| Lookup::Rows(span.bounds()));
-        let parts = self.partitions.scan(KeyRange::all(), lookup).await?;
-        Ok(self.record_reads(invoked, parts))
-    }
-
-    /// Exports all partitions. The backup is recorded as a read of each key, so a missed or stale key is detected.
+    /// Exports all partitions, and records the backup as reads.
     pub(crate) async fn back_up(&self) -> Result<Backup, Error> {
         let (router, invoked, mut backup) = (self.router(), self.process.stamp(), Backup::new());
         while let Some(export) = export::begin(router, backup.last().map(|(image, _)| &image.span)).await? {
@@ -190,21 +134,8 @@ impl<S: Storage> Client<S> {
         Ok(backup)
     }
 
-    fn record_reads(&self, invoked: u64, parts: Vec<Rows>) -> Rows {
-        let count: usize = parts.iter().map(Rows::len).sum();
-        let rows: Rows = parts.into_iter().flatten().collect();
-        if count != rows.len() {
-            self.history().record_violation(ONCE, "a key is in 2 partitions".to_owned());
-        }
-        for key in all_keys() {
-            let last = rows.get(&key).and_then(|values| values.last()).copied();
-            self.history().reads.push((key, Call::read(invoked, self.process.stamp(), last)));
-        }
-        rows
-    }
-
     /// Sends new requests, retries the requests of all hosts, scans, backs up, splits and moves.
-    async fn run(self, requests: Arc<Mutex<Vec<Request>>>, hosts: u64) {
+    async fn run_retrying_client(self, requests: Arc<Mutex<Vec<Request>>>, hosts: u64) {
         let (mut random, keys) = (self.process.random("client"), all_keys().collect::<Vec<_>>());
         while !self.history().is_over {
             self.process.sleep(Duration::from_millis(random.between(1, 800))).await;
@@ -234,80 +165,54 @@ impl<S: Storage> Client<S> {
 
 /// A simulated cluster that starts with 1 range on the hosts 1 to 3.
 pub(crate) struct Cluster<S: Storage> {
-    pub(crate) sim: Simulation<Client<S>>,
-    pub(crate) fault_state: FaultState,
-    history: Arc<Mutex<History>>,
+    pub(crate) world: World<S>,
     directory: TempDir,
 }
 
 impl<S: Storage> Cluster<S> {
     pub(crate) fn new(seed: u64, hosts: u64, has_clients: bool) -> Self {
-        let (history, fault_state) = (Arc::<Mutex<History>>::default(), FaultState::default());
         let directory = tempfile::tempdir().unwrap();
-        let shared = (history.clone(), fault_state.clone(), Arc::default(), directory.path().to_owned());
-        let sim = Simulation::new(
-            Setup::new(seed, hosts),
-            Files::new,
-            move |Boot { process, storage, transport }| {
-                let (history, fault_state, requests, root) = shared.clone();
-                async move {
-                    let groups = NodeConfig::default().snapshot_every_entries(12).keep_bytes(0);
-                    let groups = groups.command_bytes_max(COMMAND_BYTES_MAX);
-                    let host = Host::<()>::builder("table", process.id())
-                        .storage(fault_state.replica_faults.wrap(&process, storage))
-                        .transport(fault_state.replica_faults.wrap(&process, transport));
-                    let host = host.engine::<Raft>().group_config(groups).clock(process.clock());
-                    let host =
-                        host.config(fault_state.config_of(process.id())).simulated(process.seed()).start()?;
-                    fault_state.apply_log_loss(&host).await?;
-                    let config = PartitionsConfig::default().piece_bytes_max(8).inflight_pieces_max(3);
-                    let config = if has_clients { config.piece_bytes_max(48) } else { config };
-                    let builder = S::open(&host, &root.join(process.id().to_string())).config(config);
-                    let partitions = builder.hosts(1..=hosts).by_range([""]).start()?;
-                    let client = Client { partitions, process, history, fault_state, host };
-                    if has_clients {
-                        tokio::spawn(client.clone().run(requests, hosts));
-                    }
-                    Ok(client)
+        let root = directory.path().to_owned();
+        let requests = Arc::<Mutex<Vec<Request>>>::default();
+        let world = World::with_program(seed, hosts, move |boot, history, fault_state| {
+            let directory = root.join(boot.process.id().to_string());
+            let requests = requests.clone();
+            async move {
+                let groups = short_logs().command_bytes_max(COMMAND_BYTES_MAX);
+                let piece_bytes_max = if has_clients { 48 } else { 8 };
+                let config =
+                    PartitionsConfig::default().piece_bytes_max(piece_bytes_max).inflight_pieces_max(3);
+                let open = |host: &Host<(), Raft>| {
+                    S::open(host, &directory).config(config).hosts(1..=hosts).by_range([""])
+                };
+                let actor = Actor::start(boot, history, fault_state, groups, open).await?;
+                if has_clients {
+                    tokio::spawn(actor.clone().run_retrying_client(requests, hosts));
                 }
-            },
-        );
-        Self { sim, fault_state, history, directory }
+                Ok(actor)
+            }
+        });
+        Self { world, directory }
     }
 
     /// Returns a cluster without clients, with a value at each key. Also returns the requests that wrote the values.
     pub(crate) fn filled(seed: u64, hosts: u64) -> (Self, Vec<Request>) {
         let mut cluster = Self::new(seed, hosts, false);
-        let requests = cluster.on(1, async |client| {
+        let requests = cluster.world.run_ok_on(1, async |actor| {
             let mut requests = Vec::new();
             for keys in [&["a", "m"][..], &["b", "c", "d"], &["i", "j", "k", "l", "n", "o"], &["p"]] {
-                requests.push(client.write(keys).await?);
+                requests.push(actor.write_once(keys).await?);
             }
-            client.partitions.ready().await.map(|()| requests)
+            actor.partitions.ready().await.map(|()| requests)
         });
         (cluster, requests)
     }
 
-    pub(crate) fn history(&self) -> MutexGuard<'_, History> {
-        self.history.lock().unwrap()
-    }
-
-    /// Runs `work` on a host, and fails the test if `work` fails.
-    pub(crate) fn on<T, F>(&mut self, host: u64, work: impl FnOnce(Client<S>) -> F + Send + 'static) -> T
-    where
-        T: Send + 'static,
-        F: Future<Output = Result<T, Error>> + Send + 'static,
-    {
-        let outcome = self.sim.call(host, |client, _| work(client));
-        let outcome = outcome.unwrap_or_else(|| self.sim.fail(format!("host {host} is down")));
-        outcome.unwrap_or_else(|error| self.sim.fail(error))
-    }
-
     /// Cuts the power of all hosts, and starts them again.
     pub(crate) fn restart_all(&mut self) {
-        self.sim.crash_all();
-        self.sim.nodes().into_iter().for_each(|host| self.sim.start(host));
-        self.sim.run_for(4 * SECOND);
+        self.world.sim.crash_all();
+        self.world.sim.nodes().into_iter().for_each(|host| self.world.sim.start(host));
+        self.world.sim.run_for(4 * SECOND);
     }
 
     pub(crate) fn directory_of(&self, host: NodeId) -> PathBuf {
@@ -316,42 +221,30 @@ impl<S: Storage> Cluster<S> {
 
     /// Stops all faults, waits until all changes are complete, and checks the properties.
     pub(crate) fn finish(&mut self) -> Violations {
-        self.history().is_over = true;
-        self.sim.stop_faults();
-        self.sim.run_for(3 * SECOND);
-        let deadline = self.sim.now() + TIMEOUT;
-        while self.divergence().is_some() && self.sim.now() < deadline {
-            self.sim.run_for(SECOND / 2);
-        }
-        let rows = self.sim.call(1, async |client, _| client.scan().await).unwrap_or(Err(Error::Stopped));
-        match (self.divergence(), rows) {
-            (None, Ok(rows)) => self.history().check_once(&rows),
-            failure => self.history().record_violation(CONVERGES, format!("{failure:?}")),
-        }
-        self.history().check_linearizable();
-        self.history().broken.clone()
+        self.world.await_convergence(|world| Self::divergence(world, self.directory.path()));
+        self.world.check_history(1)
     }
 
     /// Describes a host that does not run exactly the replicas of a settled map, or that has other databases.
-    fn divergence(&self) -> Option<String> {
-        let map = self.sim.app(1).map(|client| client.partitions.map()).unwrap_or_default();
-        self.sim.nodes().into_iter().find_map(|host| {
-            let Some(client) = self.sim.app(host) else { return Some(format!("host {host} is down")) };
+    fn divergence(world: &World<S>, root: &Path) -> Option<String> {
+        let map = world.map(1);
+        world.sim.nodes().into_iter().find_map(|host| {
+            let Some(actor) = world.sim.app(host) else { return Some(format!("host {host} is down")) };
             let assigned =
                 map.groups().filter(|(group, it)| *group != GroupId::ZERO && it.has_replica_on(host));
             let assigned: Vec<GroupId> = assigned.map(|(group, _)| group).collect();
-            let context = client.partitions.context();
+            let context = actor.partitions.context();
             let runs = |group: &GroupId| {
                 let presence = context.presence(*group);
                 presence.runs && presence.lacks_log.is_none() && context.leader_of(*group).is_some()
             };
-            let names = std::fs::read_dir(self.directory_of(host)).into_iter().flatten();
+            let names = std::fs::read_dir(root.join(host.to_string())).into_iter().flatten();
             let names = names.map(|entry| entry.unwrap().file_name().into_string().unwrap());
             let databases: BTreeSet<String> = names.filter(|name| name.starts_with("group-")).collect();
             let expected =
                 assigned.iter().filter(|_| context.is_on_disk).map(|group| format!("group-{group}"));
             let has_converged = map.is_settled()
-                && client.partitions.map() == map
+                && actor.partitions.map() == map
                 && assigned.iter().all(runs)
                 && databases == expected.collect();
             (!has_converged).then(|| format!("host {host} has the databases {databases:?} for\n{map}"))

@@ -11,11 +11,11 @@ use bytes::Bytes;
 use consensus_api::{GroupId, NodeId};
 use testkit::hosts::{NetworkFaults, ReplicaFault};
 
-use self::cluster::{Backup, Client, Cluster, Request, Storage, TIMEOUT};
+use self::cluster::{Backup, Cluster, Request, Storage};
 pub(super) use self::cluster::{Disk, Memory};
-use super::nemesis::Nemesis;
+use super::actors::Actor;
 use super::table::{Append, REPORTS_SIZE, Rows};
-use super::world::{SECOND, Violations};
+use super::world::{SECOND, TIMEOUT, Violations};
 use super::{assert_no_violation, seeds};
 use crate::import::{self, ImportStage};
 use crate::map::placement::Stage;
@@ -58,10 +58,10 @@ fn all() -> Span {
 /// Retries each request on `host`, and returns the outcomes.
 fn retry_all<S: Storage>(cluster: &mut Cluster<S>, host: u64, requests: &[Request]) -> Vec<Once<usize>> {
     let requests = requests.to_vec();
-    cluster.on(host, async move |client| {
+    cluster.world.run_ok_on(host, async move |actor| {
         let mut outcomes = Vec::new();
         for request in &requests {
-            outcomes.extend(client.attempt(request).await);
+            outcomes.extend(actor.attempt(request).await);
         }
         Ok(outcomes)
     })
@@ -72,18 +72,18 @@ fn retry_all<S: Storage>(cluster: &mut Cluster<S>, host: u64, requests: &[Reques
 pub(super) fn retries<S: Storage>() -> Violations {
     let (mut cluster, requests) = Cluster::<S>::filled(1, 4);
     for host in 1..=3 {
-        cluster.on(host, async |client| {
-            let replica = client.partitions.context().replica(FIRST).unwrap();
+        cluster.world.run_ok_on(host, async |actor| {
+            let replica = actor.partitions.context().replica(FIRST).unwrap();
             replica.read(|_| ()).await?;
             Ok(replica.take_snapshot().await?)
         });
     }
     cluster.restart_all();
     let mut outcomes = retry_all(&mut cluster, 2, &requests);
-    cluster.on(4, async |client| client.partitions.split("i").await);
+    cluster.world.run_ok_on(4, async |actor| actor.partitions.split("i").await);
     outcomes.extend(retry_all(&mut cluster, 4, &requests));
-    let apart = cluster.on(4, async |client| Ok(client.write(&["a", "m"]).await.err()));
-    cluster.on(4, async |client| client.partitions.move_replica(FIRST, 1, 4).await);
+    let apart = cluster.world.run_ok_on(4, async |actor| Ok(actor.write_once(&["a", "m"]).await.err()));
+    cluster.world.run_ok_on(4, async |actor| actor.partitions.move_replica(FIRST, 1, 4).await);
     outcomes.extend(retry_all(&mut cluster, 4, &requests));
     let violations = cluster.finish();
     let is_as_expected =
@@ -94,7 +94,7 @@ pub(super) fn retries<S: Storage>() -> Violations {
 
 pub(super) fn expired_retry<S: Storage>() -> Violations {
     let (mut cluster, requests) = Cluster::<S>::filled(2, 1);
-    cluster.sim.run_for(301 * SECOND);
+    cluster.world.sim.run_for(301 * SECOND);
     let (outcomes, violations) = (retry_all(&mut cluster, 1, &requests[..1]), cluster.finish());
     assert!(matches!(outcomes[..], [Once::Untimely { .. }]) || !violations.is_empty(), "{outcomes:?}");
     violations
@@ -102,12 +102,12 @@ pub(super) fn expired_retry<S: Storage>() -> Violations {
 
 /// Starts a split at `i`, and waits until host 1 has applied the seal.
 fn until_sealed<S: Storage>(cluster: &mut Cluster<S>) {
-    cluster.sim.spawn(1, async |client, _| client.partitions.split("i").await);
-    cluster.sim.run_until(TIMEOUT, |sim| {
+    cluster.world.sim.spawn(1, async |actor, _| actor.partitions.split("i").await);
+    cluster.world.sim.run_until(TIMEOUT, |sim| {
         sim.app(1).unwrap().partitions.map().stage(SECOND_GROUP) == Some(Stage::Opening)
     });
-    cluster.on(1, async |client| {
-        let replica = client.partitions.context().replica(FIRST).unwrap();
+    cluster.world.run_ok_on(1, async |actor| {
+        let replica = actor.partitions.context().replica(FIRST).unwrap();
         while replica.read(|shard| shard.sealed_to().is_none()).await? {}
         Ok(())
     });
@@ -117,11 +117,11 @@ fn until_sealed<S: Storage>(cluster: &mut Cluster<S>) {
 pub(super) fn export_of_sealed_half<S: Storage>() -> Violations {
     let (mut cluster, _) = Cluster::<S>::filled(3, 4);
     until_sealed(&mut cluster);
-    for host in cluster.sim.nodes() {
-        let until = cluster.sim.now() + SECOND / 2;
-        cluster.fault_state.replica_faults.set(host, SECOND_GROUP, ReplicaFault::Stalled, until);
+    for host in cluster.world.sim.nodes() {
+        let until = cluster.world.sim.now() + SECOND / 2;
+        cluster.world.fault_state.replica_faults.set(host, SECOND_GROUP, ReplicaFault::Stalled, until);
     }
-    let backup = cluster.on(4, async |client| client.back_up().await);
+    let backup = cluster.world.run_ok_on(4, async |actor| actor.back_up().await);
     let violations = cluster.finish();
     assert!(backup.len() == 2 || !violations.is_empty(), "{backup:?}");
     violations
@@ -130,21 +130,21 @@ pub(super) fn export_of_sealed_half<S: Storage>() -> Violations {
 /// Returns the backup and the rows of a cluster with 2 ranges.
 fn backup_of_two_ranges<S: Storage>() -> (Backup, Rows) {
     let (mut source, _) = Cluster::<S>::filled(4, 1);
-    source.on(1, async |client| {
-        client.partitions.split("i").await?;
-        Ok((client.back_up().await?, client.scan().await?))
+    source.world.run_ok_on(1, async |actor| {
+        actor.partitions.split("i").await?;
+        Ok((actor.back_up().await?, actor.scan().await?))
     })
 }
 
 /// Imports the first `chunks_max` chunks of each image, and loads the complete images.
-async fn send_images<S: Storage>(client: &Client<S>, backup: Backup, chunks_max: usize) -> Result<(), Error> {
+async fn send_images<S: Storage>(actor: &Actor<S>, backup: Backup, chunks_max: usize) -> Result<(), Error> {
     for (image, chunks) in backup {
-        import::begin(client.router(), IMPORT, &image.span).await?;
+        import::begin(actor.router(), IMPORT, &image.span).await?;
         for (number, chunk) in (0..).zip(chunks).take(chunks_max) {
-            import::write(client.router(), IMPORT, &image, number, chunk).await?;
+            import::write(actor.router(), IMPORT, &image, number, chunk).await?;
         }
         if chunks_max as u64 >= image.chunks {
-            import::load(client.router(), IMPORT, &image).await?;
+            import::load(actor.router(), IMPORT, &image).await?;
         }
     }
     Ok(())
@@ -153,31 +153,31 @@ async fn send_images<S: Storage>(client: &Client<S>, backup: Backup, chunks_max:
 fn import_with_power_loss<S: Storage>() -> Violations {
     let ((backup, rows), mut target) = (backup_of_two_ranges::<S>(), Cluster::<S>::new(5, 4, false));
     let first_attempt = backup.clone();
-    target.on(4, async |client| {
-        client.partitions.ready().await?;
-        client.partitions.split("i").await?;
-        send_images(&client, first_attempt, 1).await
+    target.world.run_ok_on(4, async |actor| {
+        actor.partitions.ready().await?;
+        actor.partitions.split("i").await?;
+        send_images(&actor, first_attempt, 1).await
     });
     target.restart_all();
-    let imported = target.on(4, async |client| {
+    let imported = target.world.run_ok_on(4, async |actor| {
         let spans: Vec<Span> = backup.iter().map(|(image, _)| image.span.clone()).collect();
-        let stage = import::begin(client.router(), IMPORT, &spans[1]).await;
+        let stage = import::begin(actor.router(), IMPORT, &spans[1]).await;
         assert_eq!(stage, Ok(ImportStage::Receiving { chunks: 1 }));
-        assert_refused(import::begin(client.router(), IMPORT + 1, &spans[1]).await, "another import");
-        assert_refused(import::open(client.router(), IMPORT, &spans[1]).await, "has not loaded");
-        send_images(&client, backup, usize::MAX).await?;
-        assert!(matches!(client.scan().await, Err(Error::Unavailable { .. })), "the partitions are fenced");
+        assert_refused(import::begin(actor.router(), IMPORT + 1, &spans[1]).await, "another import");
+        assert_refused(import::open(actor.router(), IMPORT, &spans[1]).await, "has not loaded");
+        send_images(&actor, backup, usize::MAX).await?;
+        assert!(matches!(actor.scan().await, Err(Error::Unavailable { .. })), "the partitions are fenced");
         for span in &spans {
-            assert_eq!(import::open(client.router(), IMPORT, span).await, Ok(true));
-            assert_eq!(import::open(client.router(), IMPORT + 1, span).await, Ok(false));
-            assert_eq!(import::begin(client.router(), IMPORT, span).await, Ok(ImportStage::Opened));
-            assert_eq!(import::abort(client.router(), IMPORT, span).await, Ok(true));
+            assert_eq!(import::open(actor.router(), IMPORT, span).await, Ok(true));
+            assert_eq!(import::open(actor.router(), IMPORT + 1, span).await, Ok(false));
+            assert_eq!(import::begin(actor.router(), IMPORT, span).await, Ok(ImportStage::Opened));
+            assert_eq!(import::abort(actor.router(), IMPORT, span).await, Ok(true));
         }
-        client.scan().await
+        actor.scan().await
     });
     assert_eq!(imported, rows);
     // The history lacks the imported writes, so the other properties cannot be checked.
-    target.history().broken.clone()
+    target.world.history().broken.clone()
 }
 
 #[track_caller]
@@ -188,13 +188,13 @@ fn assert_refused<T: std::fmt::Debug>(outcome: Result<T, Error>, words: &str) {
 /// A command is applied after the importer has found the partition empty. An abort must not delete its value.
 pub(super) fn write_before_fence<S: Storage>() -> Violations {
     let mut cluster = Cluster::<S>::new(6, 1, false);
-    let fenced = cluster.on(1, async |client| {
-        let (router, step) = (client.router(), |step| Step::Import { id: IMPORT, span: all(), step });
-        client.partitions.ready().await?;
+    let fenced = cluster.world.run_ok_on(1, async |actor| {
+        let (router, step) = (actor.router(), |step| Step::Import { id: IMPORT, span: all(), step });
+        actor.partitions.ready().await?;
         let Progress::Watching(index) = router.send_step(FIRST, &step(ImportStep::Watch)).await? else {
             panic!()
         };
-        client.write(&["a"]).await?;
+        actor.write_once(&["a"]).await?;
         let fenced = router.send_step(FIRST, &step(ImportStep::Fence(index))).await;
         import::abort(router, IMPORT, &all()).await?;
         Ok((fenced, import::begin(router, IMPORT, &all()).await, import::abort(router, IMPORT, &all()).await))
@@ -209,11 +209,11 @@ pub(super) fn write_before_fence<S: Storage>() -> Violations {
 
 fn damaged_image<S: Storage>() -> Violations {
     let ((backup, _), mut target) = (backup_of_two_ranges::<S>(), Cluster::<S>::new(7, 1, false));
-    target.on(1, async move |client| {
-        let (router, (image, chunks)) = (client.router(), &backup[0]);
-        client.partitions.ready().await?;
+    target.world.run_ok_on(1, async move |actor| {
+        let (router, (image, chunks)) = (actor.router(), &backup[0]);
+        actor.partitions.ready().await?;
         assert_refused(import::begin(router, IMPORT, &image.span).await, "the same partitions");
-        client.partitions.split("i").await?;
+        actor.partitions.split("i").await?;
         import::begin(router, IMPORT, &image.span).await?;
         assert_refused(import::write(router, IMPORT, image, 1, chunks[1].clone()).await, "needs chunk 0");
         import::write(router, IMPORT, image, 0, chunks[0].clone()).await?;
@@ -223,11 +223,11 @@ fn damaged_image<S: Storage>() -> Violations {
         let foreign = vec![Bytes::from_static(&[0xff; 3])];
         let described = crate::image::Spool::in_memory(foreign.clone()).image(image.span.clone(), 0);
         let described = crate::image::Image { is_on_disk: image.is_on_disk, ..described };
-        assert_refused(send_images(&client, vec![(described, foreign)], 1).await, "cannot import");
+        assert_refused(send_images(&actor, vec![(described, foreign)], 1).await, "cannot import");
         assert_eq!(import::abort(router, IMPORT, &image.span).await, Ok(false));
         assert_eq!(import::open(router, IMPORT, &image.span).await, Ok(false));
-        assert_eq!(client.scan().await?, Rows::new());
-        client.write(&["a"]).await
+        assert_eq!(actor.scan().await?, Rows::new());
+        actor.write_once(&["a"]).await
     });
     target.finish()
 }
@@ -236,29 +236,29 @@ fn damaged_image<S: Storage>() -> Violations {
 /// arrives first, and a key's row exceeds a chunk.
 pub(super) fn split_with_lost_chunks<S: Storage>() -> Violations {
     let (mut cluster, _) = Cluster::<S>::filled(8, 3);
-    cluster.on(1, async |client| {
+    cluster.world.run_ok_on(1, async |actor| {
         let append = Append(vec![Key::from("q"); 150], u64::from(u8::MAX));
-        client.partitions.propose(S::command(append)).await?;
-        Ok(client.partitions.context().replica(FIRST).unwrap().transfer_leadership(Some(NodeId(1))).await?)
+        actor.partitions.propose(S::command(append)).await?;
+        Ok(actor.partitions.context().replica(FIRST).unwrap().transfer_leadership(Some(NodeId(1))).await?)
     });
     until_sealed(&mut cluster);
-    if cluster.sim.app(1).unwrap().partitions.context().is_on_disk {
+    if cluster.world.sim.app(1).unwrap().partitions.context().is_on_disk {
         let manifest = Manifest::of(Span::Range(KeyRange::starting_at("i")), 0, &[]);
         let last = Step::TakePage { start: "r".into(), next: None, manifest, offset: 0, bytes: Bytes::new() };
-        cluster.on(1, async move |client| client.router().send_step(SECOND_GROUP, &last).await);
+        cluster.world.run_ok_on(1, async move |actor| actor.router().send_step(SECOND_GROUP, &last).await);
     }
-    cluster.sim.app(1).unwrap().partitions.context().replicas_mut().remove(&SECOND_GROUP);
+    cluster.world.sim.app(1).unwrap().partitions.context().replicas_mut().remove(&SECOND_GROUP);
     let faults = NetworkFaults {
         lost_one_in: 8,
         late_one_in: 3,
         lateness_max: SECOND / 20,
         ..NetworkFaults::RELIABLE
     };
-    cluster.sim.set_network_faults(faults);
-    cluster.sim.run_until(TIMEOUT, |sim| sim.app(1).unwrap().partitions.map().is_settled());
-    cluster.sim.set_network_faults(NetworkFaults::RELIABLE);
+    cluster.world.sim.set_network_faults(faults);
+    cluster.world.sim.run_until(TIMEOUT, |sim| sim.app(1).unwrap().partitions.map().is_settled());
+    cluster.world.sim.set_network_faults(NetworkFaults::RELIABLE);
     let violations = cluster.finish();
-    let long_row = cluster.on(2, async |client| client.scan().await).remove(&Key::from("q"));
+    let long_row = cluster.world.run_ok_on(2, async |actor| actor.scan().await).remove(&Key::from("q"));
     assert!(long_row.is_some_and(|row| row.len() == 150) || !violations.is_empty());
     violations
 }
@@ -266,13 +266,12 @@ pub(super) fn split_with_lost_chunks<S: Storage>() -> Violations {
 fn sizes<S: Storage>() -> Violations {
     REPORTS_SIZE.set(false);
     let (mut cluster, _) = Cluster::<S>::filled(9, 1);
-    cluster.on(1, async |client| {
-        let (replica, clock) =
-            (client.partitions.context().replica(FIRST).unwrap(), client.partitions.clock());
+    cluster.world.run_ok_on(1, async |actor| {
+        let (replica, clock) = (actor.partitions.context().replica(FIRST).unwrap(), actor.partitions.clock());
         let before = size::size_bytes(&replica, clock.now()).await?;
-        client.write(&["e", "f", "g", "h"]).await?;
+        actor.write_once(&["e", "f", "g", "h"]).await?;
         let grown = size::size_bytes(&replica, clock.now()).await?;
-        client.partitions.split(size::split_key(&replica).await?.unwrap()).await?;
+        actor.partitions.split(size::split_key(&replica).await?.unwrap()).await?;
         let halved = size::size_bytes(&replica, clock.now()).await?;
         assert!(before < grown && (grown / 3..grown * 2 / 3).contains(&halved), "{before} {grown} {halved}");
         Ok(())
@@ -285,13 +284,13 @@ fn sizes<S: Storage>() -> Violations {
 fn interrupt_split_on_disk(seed: u64) -> bool {
     let (mut cluster, requests) = Cluster::<Disk>::filled(seed, 3);
     until_sealed(&mut cluster);
-    cluster.sim.run_for(SECOND / 100 * (seed * 7 % 20) as u32);
-    let was_in_progress = !cluster.sim.app(1).unwrap().partitions.map().is_settled();
+    cluster.world.sim.run_for(SECOND / 100 * (seed * 7 % 20) as u32);
+    let was_in_progress = !cluster.world.map(1).is_settled();
     if seed.is_multiple_of(2) {
         cluster.restart_all();
     } else {
-        cluster.sim.kill(1 + seed % 3);
-        cluster.sim.run_for(4 * SECOND);
+        cluster.world.sim.kill(1 + seed % 3);
+        cluster.world.sim.run_for(4 * SECOND);
     }
     assert_no_violation(format_args!("seed {seed}"), cluster.finish());
     assert_eq!(retry_all(&mut cluster, 1, &requests), vec![Once::Applied(0); requests.len()], "seed {seed}");
@@ -306,12 +305,13 @@ fn split_on_disk_interrupted_by_kills_loses_nothing() {
 #[test]
 fn replica_on_disk_without_log_keeps_old_database_as_orphan() {
     let (mut cluster, _) = Cluster::<Disk>::filled(10, 3);
-    cluster.on(3, async |client| {
+    cluster.world.run_ok_on(3, async |actor| {
         // Only a flush makes the data of this database durable.
-        client.partitions.context().replica(FIRST).unwrap().take_snapshot().await?;
-        Ok(client.host().remove(FIRST).await?)
+        actor.partitions.context().replica(FIRST).unwrap().take_snapshot().await?;
+        actor.lose_log(FIRST).await;
+        Ok(())
     });
-    cluster.sim.kill(3);
+    cluster.world.sim.kill(3);
     assert_no_violation("on disk", cluster.finish());
     assert!(cluster.directory_of(NodeId(3)).join("orphan-1000000-1").is_dir());
 }
@@ -320,10 +320,10 @@ fn check_random_faults<S: Storage>(seeds: Range<u64>, seconds: u32) {
     let (mut acknowledged, mut splits) = (0, 0);
     for seed in seeds {
         let mut cluster = Cluster::<S>::new(seed, 4, true);
-        Nemesis::new(&mut cluster.sim, cluster.fault_state.clone()).run(SECOND, seconds * SECOND, |_| ());
+        cluster.world.run_with_faults(seconds * SECOND, |_| ());
         assert_no_violation(format_args!("seed {seed}"), cluster.finish());
-        acknowledged += cluster.history().acknowledged();
-        splits += cluster.sim.app(1).unwrap().partitions.map().partitions().len() - 1;
+        acknowledged += cluster.world.history().acknowledged();
+        splits += cluster.world.map(1).partitions().len() - 1;
     }
     println!("{acknowledged} writes were acknowledged, {splits} ranges split");
     assert!(acknowledged > 10 && splits > 0, "too few writes or splits have occurred");
