@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::{ChangePosition, Engine, Failure, GroupId, Index, NodeId, StateMachine};
-use node::{Host, NodeConfig};
+use node::NodeConfig;
 
 use super::drive::Drive;
 use super::history::{History, Replica};
@@ -20,16 +20,6 @@ use crate::shared::Shared;
 const INITIAL_MEMBERS: u64 = 3;
 /// Duration of the faults, in seconds.
 const FAULT_SECONDS: u64 = 24;
-const FAULTS: [Fault; 8] = [
-    Fault::Crash,
-    Fault::Kill,
-    Fault::Blackout,
-    Fault::Pause,
-    Fault::Partition,
-    Fault::Cut,
-    Fault::Storm,
-    Fault::DiskStall,
-];
 /// Timeout of the recovery after the faults.
 const RECOVERY_MAX: Duration = Duration::from_secs(120);
 /// Number of journal lines in a failure.
@@ -46,43 +36,68 @@ struct Cluster {
     world: Shared<World>,
 }
 
+/// A function that starts a node with one release of the service.
+type Start = Box<dyn Fn(&Cluster, Boot<Drive>, Replica) -> Result<(), BootError>>;
+
+/// A service on an engine, with the types of both erased, so that [`run_erased`] is compiled once.
+struct ErasedService<'a> {
+    engine: &'static str,
+    can_add_members: bool,
+    start: Start,
+    start_earlier: Option<Start>,
+    replay: &'a dyn Fn(&Cluster, Random) -> Result<(), Failure>,
+}
+
 pub(super) fn run<E: Engine, S: StateMachine, Earlier: StateMachine>(
     service: &Service<S, Earlier>,
     seed: u64,
     options: E::Options,
 ) -> Result<Report, Failed> {
-    let failed = |cause, journal| Failed { seed, engine: E::NAME.0, cause, journal };
+    let erased = ErasedService {
+        engine: E::NAME.0,
+        can_add_members: E::CAPABILITIES.membership_change,
+        start: erase::<E, _>(service.program.clone(), options.clone()),
+        start_earlier: service.earlier.clone().map(|earlier| erase::<E, _>(earlier, options)),
+        replay: &|cluster, rng| cluster.replay(&service.program, rng),
+    };
+    run_erased(erased, seed)
+}
+
+fn erase<E: Engine, S: StateMachine>(program: Program<S>, options: E::Options) -> Start {
+    Box::new(move |cluster, boot, replica| cluster.start::<E, S>(boot, &program, replica, options.clone()))
+}
+
+fn run_erased(service: ErasedService<'_>, seed: u64) -> Result<Report, Failed> {
+    let ErasedService { engine, can_add_members, start, start_earlier, replay } = service;
+    let failed = |cause, journal| Failed { seed, engine, cause, journal };
     let mut rng = Random::new(seed).stream("service", 0);
-    let mut setup = Setup::new(seed, INITIAL_MEMBERS + u64::from(E::CAPABILITIES.membership_change));
-    setup.fault_duration_max = Duration::from_secs(one_of(&mut rng, [2, 6]));
-    setup.disk_delay = Duration::from_micros(100)..=Duration::from_millis(one_of(&mut rng, [2, 20]));
+    let mut setup = Setup::new(seed, INITIAL_MEMBERS + u64::from(can_add_members));
+    setup.fault_duration_max = Duration::from_secs(rng.choose([2, 6]));
+    setup.disk_delay = Duration::from_micros(100)..=Duration::from_millis(rng.choose([2, 20]));
     let no_directory = |error| failed(format!("cannot create a temporary directory: {error}"), String::new());
-    let cluster = Cluster::drawn(&mut rng, setup.nodes, service.earlier.is_some()).map_err(no_directory)?;
-    let (program, earlier, shared) = (service.program.clone(), service.earlier.clone(), cluster.clone());
-    let start = move |boot: Boot<Drive>| {
+    let cluster = Cluster::drawn(&mut rng, setup.nodes, start_earlier.is_some()).map_err(no_directory)?;
+    let shared = cluster.clone();
+    let program = move |boot: Boot<Drive>| {
         let node = boot.process.id();
         let is_outdated = shared.history.lock().outdated.contains(&node);
-        let earlier = earlier.as_ref().filter(|_| !is_outdated && shared.not_upgraded.lock().contains(&node));
+        let earlier =
+            start_earlier.as_ref().filter(|_| !is_outdated && shared.not_upgraded.lock().contains(&node));
         let replica = Replica { node: Some(node), runs_earlier_program: earlier.is_some() };
-        let started = node::caught(|| match earlier {
-            Some(earlier) => shared.start::<E, _>(boot, earlier, replica, options.clone()),
-            None => shared.start::<E, _>(boot, &program, replica, options.clone()),
-        });
+        let started = node::caught(|| earlier.unwrap_or(&start)(&shared, boot, replica));
         let started = started.unwrap_or_else(|panic| Err(panic.into()));
         ready(started.inspect_err(|error| {
             shared.history.lock().record_stop(replica, format_args!("{replica} cannot start: {error}"));
         }))
     };
     let mut drives = cluster.drives.clone().into_iter();
-    let mut simulation = Simulation::new(setup, |_| drives.next().expect("each machine has a drive"), start);
+    let mut simulation =
+        Simulation::new(setup, |_| drives.next().expect("each machine has a drive"), program);
     let result = node::caught(|| {
         cluster.inject_faults(&mut simulation, &mut rng)?;
         cluster.recover(&mut simulation)?;
-        simulation.nodes().into_iter().for_each(|node| simulation.crash(node));
+        simulation.crash_all();
         cluster.recover(&mut simulation)?;
-        cluster
-            .replay(&service.program, rng)
-            .map_err(|failure| format!("the replay of all commands fails: {failure}"))?;
+        replay(&cluster, rng).map_err(|failure| format!("the replay of all commands fails: {failure}"))?;
         cluster.check()
     });
     match result {
@@ -99,18 +114,14 @@ pub(super) fn run<E: Engine, S: StateMachine, Earlier: StateMachine>(
     }
 }
 
-fn one_of<const N: usize>(rng: &mut Random, values: [u64; N]) -> u64 {
-    values[rng.below(N as u64) as usize]
-}
-
 impl Cluster {
     /// Draws the options and the schedule. Snapshots are frequent, so that a short absence needs a snapshot transfer.
     fn drawn(rng: &mut Random, nodes: u64, upgrades: bool) -> std::io::Result<Self> {
         let config = NodeConfig::default()
-            .snapshot_every_entries(one_of(rng, [8, 20, 100]))
-            .keep_bytes(one_of(rng, [0, 0, 0, 1 << 10, 1 << 10, 1 << 20]))
-            .cache_bytes_max(one_of(rng, [0, 1 << 20]) as usize)
-            .compare_every_entries(one_of(rng, [0, 50]));
+            .snapshot_every_entries(rng.choose([8, 20, 100]))
+            .keep_bytes(rng.choose([0, 0, 0, 1 << 10, 1 << 10, 1 << 20]))
+            .cache_bytes_max(rng.choose([0, 1 << 20]))
+            .compare_every_entries(rng.choose([0, 50]));
         let mut draw_time = || Duration::from_millis(rng.below(FAULT_SECONDS * 1000));
         let (idle_from, add_member_at) = (draw_time(), (nodes >= NEW_MEMBER.0).then(draw_time));
         let world =
@@ -138,14 +149,8 @@ impl Cluster {
         let config =
             (program.configure)(id, self.config.clone().label("start", process.incarnation().to_string()));
         self.world.lock().labels.insert(id, config.labels.clone());
-        let host = Host::<()>::builder("service", id)
-            .storage(storage)
-            .transport(transport)
-            .engine::<E>()
-            .clock(process.clock())
-            .group_config(config)
-            .simulated(process.seed())
-            .start()?;
+        let host =
+            process.host_builder("service", storage, transport).engine::<E>().group_config(config).start()?;
         let (drive, history) = (self.drives[id.0 as usize - 1].clone(), self.history.clone());
         let recorder = Arc::new(Recorder { program: program.clone(), replica, drive, history });
         let members = if id == NEW_MEMBER { id.0..=id.0 } else { 1..=INITIAL_MEMBERS };
@@ -188,14 +193,14 @@ impl Cluster {
                 self.world.lock().clients.acknowledged > Index::ZERO
             })?;
         }
-        let (gap_millis, end) = (one_of(rng, [800, 2000]), Duration::from_secs(FAULT_SECONDS));
+        let (gap_millis, end) = (rng.choose([800, 2000]), Duration::from_secs(FAULT_SECONDS));
         let mut upgrade_at = Duration::from_secs(rng.between(2, FAULT_SECONDS / 3));
         while simulation.now() < end {
             self.run_until(simulation, Duration::from_millis(rng.below(2 * gap_millis)), || false)?;
             if upgrade_at <= simulation.now() && self.upgrade_next(simulation) {
                 upgrade_at = simulation.now() + Duration::from_secs(rng.below(FAULT_SECONDS / 6));
-            } else if let Some(fault) = rng.pick(&FAULTS) {
-                simulation.inject(*fault);
+            } else {
+                simulation.inject(rng.choose(Fault::BASIC));
                 self.history.lock().count("faults injected");
             }
         }
@@ -209,8 +214,7 @@ impl Cluster {
     fn upgrade_next(&self, simulation: &mut Simulation<()>) -> bool {
         let Some(node) = self.not_upgraded.lock().pop_last() else { return false };
         simulation.log(format_args!("node {node} is upgraded"));
-        simulation.kill(node);
-        simulation.start(node);
+        simulation.restart(node);
         self.history.lock().count("members upgraded");
         true
     }

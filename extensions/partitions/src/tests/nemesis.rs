@@ -8,10 +8,13 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use consensus_api::{GroupId, NodeId};
-use node::{Host, HostConfig};
+use consensus_api::{Engine, GroupId, GroupStorage, NodeId};
+use node::{Host, HostConfig, NodeConfig};
+use storage_file::SharedFileLog;
 use testkit::Random;
-use testkit::hosts::{Fault, Health, ReplicaFault, ReplicaFaults, Simulation, Task};
+use testkit::hosts::{
+    Boot, BootError, Fault, Faulty, Health, ReplicaFault, ReplicaFaults, Simulation, SlowStorage, Task,
+};
 
 use super::{Map, Partition, Partitions};
 
@@ -111,18 +114,25 @@ impl FaultState {
         self.state.lock().unwrap()
     }
 
-    pub(crate) fn config_of(&self, host: NodeId) -> HostConfig {
-        HostConfig::default().rests(!self.state().without_heartbeats.contains(&host))
-    }
-
-    /// Removes the log that the host is scheduled to lose. Call it before the partitions start.
-    pub(crate) async fn apply_log_loss<E>(&self, host: &Host<(), E>) -> Result<(), consensus_api::Error> {
+    /// Starts a host that is subject to these faults, and removes the log that the host is due to
+    /// lose. `wrap` may add a checker to the storage.
+    pub(crate) async fn start_host<E: Engine, G: GroupStorage>(
+        &self,
+        Boot { process, storage, transport }: Boot<SharedFileLog>,
+        group_config: NodeConfig,
+        wrap: impl FnOnce(Faulty<SlowStorage<SharedFileLog>>) -> G,
+    ) -> Result<Host<(), E>, BootError> {
+        let storage = wrap(self.replica_faults.wrap(&process, storage));
+        let transport = self.replica_faults.wrap(&process, transport);
+        let config = HostConfig::default().rests(!self.state().without_heartbeats.contains(&process.id()));
+        let builder = process.host_builder("table", storage, transport).engine::<E>();
+        let host = builder.config(config).group_config(group_config).start()?;
         let due = self.state().losses_due.remove(&host.id());
         if let Some(group) = due.filter(|group| host.groups().contains(group)) {
             host.remove(group).await?;
             self.state().has_lost_a_log = true;
         }
-        Ok(())
+        Ok(host)
     }
 
     /// Returns true if clients and operators should pause, so that groups can quiesce.
@@ -276,14 +286,14 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
                         self.set_replica_fault(host, other, ReplicaFault::Absent, duration + SECOND);
                     }
                 }
-                self.restart(host);
+                self.sim.restart(host);
             }
             FaultKind::LostLog => {
                 self.fault_state.host_with_lost_log(group).is_none().then_some(())?;
                 self.sim.log(format_args!("node {host} is to lose its log of group {group}"));
                 self.fault_state.state().lost_logs.insert(group, host);
                 self.fault_state.state().losses_due.insert(host, group);
-                self.restart(host);
+                self.sim.restart(host);
             }
             FaultKind::LaggingSplit => self.split_without(target)?,
             // `echoes` counts replayed frames of the earlier replica.
@@ -329,17 +339,12 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
         self.fault_state.replica_faults.set(host, group, fault, self.sim.now() + duration);
     }
 
-    fn restart(&mut self, host: NodeId) {
-        self.sim.kill(host);
-        self.sim.start(host);
-    }
-
     /// Disables host heartbeats on exactly `hosts`, and restarts the hosts whose setting changes.
     fn set_without_heartbeats(&mut self, hosts: Vec<NodeId>) {
         self.sim.log(format_args!("the nodes {hosts:?} run without host heartbeats"));
         let before = std::mem::replace(&mut self.fault_state.state().without_heartbeats, hosts.clone());
         let changed = self.sim.nodes().into_iter().filter(|it| before.contains(it) != hosts.contains(it));
-        changed.for_each(|host| self.restart(host));
+        changed.for_each(|host| self.sim.restart(host));
     }
 
     fn begin_move(&mut self, &Target { host, group, peer, non_member, .. }: &Target) {
