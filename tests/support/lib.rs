@@ -5,6 +5,7 @@ pub mod authority;
 pub mod browser;
 pub mod duplex_network;
 pub mod engines;
+pub mod http;
 #[cfg(target_os = "linux")]
 pub mod keepalive;
 pub mod links;
@@ -12,6 +13,7 @@ pub mod links;
 pub mod nodes;
 pub mod ports;
 pub mod process;
+pub mod process_cluster;
 pub mod programs;
 pub mod proxy;
 #[cfg(feature = "__engine")]

@@ -48,3 +48,18 @@ pub fn free_ports<const N: usize>() -> [u16; N] {
     let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
     [(); N].map(|()| reserved.next_port())
 }
+
+/// Returns the first of `count` consecutive ports that no other call returns.
+pub fn consecutive_ports(count: u16) -> u16 {
+    assert!(count < BLOCK_LEN, "a block has only {} ports", BLOCK_LEN - 1);
+    let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut found = 0..0;
+    while found.len() < count.into() {
+        let port = reserved.next_port();
+        if port != found.end {
+            found.start = port;
+        }
+        found.end = port + 1;
+    }
+    found.start
+}

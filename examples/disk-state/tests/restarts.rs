@@ -2,18 +2,15 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
-use std::io::{BufRead, BufReader, Lines, Write};
 use std::path::Path;
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
-use std::thread::sleep;
-use std::time::Duration;
+use std::process::Command;
 
 use tests::ports::free_ports;
+use tests::process::{Dialog, output_of};
+use tests::wait::eventually_blocking;
 
 struct Member {
-    process: Child,
-    input: ChildStdin,
-    output: Lines<BufReader<ChildStdout>>,
+    dialog: Dialog,
     /// The applied index that the member's database had at startup.
     applied_at_start: u64,
 }
@@ -22,34 +19,20 @@ impl Member {
     fn start(cluster: &str, id: usize, directory: &Path, peers: &[String]) -> Self {
         let mut program = Command::new(env!("CARGO_BIN_EXE_disk-state"));
         program.arg(id.to_string()).arg(directory.join(id.to_string())).args(peers).env("CLUSTER", cluster);
-        let mut process = program.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let (input, output) = (process.stdin.take().unwrap(), process.stdout.take().unwrap());
-        let mut output = BufReader::new(output).lines();
-        let first = output.next().expect("the start succeeds").unwrap();
+        let mut dialog = Dialog::start(&mut program).unwrap();
+        let first = dialog.receive().expect("the start succeeds");
         let applied_at_start =
             first.strip_prefix("the store holds everything up to entry ").unwrap().parse().unwrap();
-        Self { process, input, output, applied_at_start }
+        Self { dialog, applied_at_start }
     }
 
     /// Sends `line` until the response is `expected`. Retries, because an election may be in progress.
     fn send_until(&mut self, line: &str, expected: &str) {
-        let mut response = String::new();
-        for _ in 0..10 {
-            writeln!(self.input, "{line}").unwrap();
-            response = self.output.next().expect("the process runs").unwrap();
-            if response == expected {
-                return;
-            }
-            sleep(Duration::from_millis(100));
-        }
-        panic!("{line:.80} got the response {response:.200}, not {expected:.80}");
-    }
-}
-
-impl Drop for Member {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        eventually_blocking(&format!("the response {expected:.80} to {line:.80}"), || {
+            self.dialog.send(line).unwrap();
+            let response = self.dialog.receive().expect("the process runs");
+            if response == expected { Ok(()) } else { Err(format!("{response:.200}")) }
+        });
     }
 }
 
@@ -108,14 +91,8 @@ fn survivor_after_kill_is_recovered_by_quorate() {
     member.send_until("greeting hello", "set");
     drop(member);
     let recover = |words: &[&str]| {
-        let output = Command::new(tests::programs::operator_tool())
-            .current_dir(&directory)
-            .args(["recover", "1"])
-            .args(words)
-            .output()
-            .unwrap();
-        assert!(output.status.success(), "{output:?}");
-        String::from_utf8(output.stdout).unwrap()
+        let mut quorate = Command::new(tests::programs::operator_tool());
+        output_of(quorate.current_dir(&directory).args(["recover", "1"]).args(words)).unwrap()
     };
     let shown = recover(&[]);
     let store = shown.split_whitespace().next_back().unwrap();

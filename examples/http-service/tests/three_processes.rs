@@ -2,65 +2,37 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
-use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
-use std::path::Path;
-use std::process::{Child, Command};
-use std::thread::sleep;
-use std::time::Duration;
+use std::net::TcpStream;
+use std::process::Command;
 
 use serde_json::{Value, json};
+use tests::http;
+use tests::process_cluster::ProcessCluster;
+use tests::wait::eventually_blocking;
 
-struct Member {
-    process: Child,
-    http: String,
+fn start_all(cluster: &mut ProcessCluster) {
+    for id in 1..=3 {
+        let arguments = "{id} --http {host}:{http} --data {data} --peers";
+        let mut command = cluster.command_for(id, env!("CARGO_BIN_EXE_http-service"), arguments);
+        cluster.launch(id, command.arg(cluster.addresses(1..=3, "peer")));
+    }
 }
 
-impl Member {
-    fn start(id: usize, directory: &Path, peers: &[String], http: &[String]) -> Self {
-        let http = http[id - 1].clone();
-        let mut program = Command::new(env!("CARGO_BIN_EXE_http-service"));
-        program.args([&id.to_string(), "--http", &http, "--peers", &peers.join(",")]);
-        let process = program.arg("--data").arg(directory.join(id.to_string())).spawn().unwrap();
-        Self { process, http }
-    }
+/// A client of the member at an address.
+struct Client(String);
 
-    /// Sends a request, and retries on status 503, which means that the request was not applied.
+impl Client {
+    /// Sends a request. Retries until the member listens, and on status 503, which means that the
+    /// request was not applied.
     fn send(&self, method: &str, path: &str, body: &str) -> (u16, Value) {
-        for _ in 0..50 {
-            match self.try_send(method, path, body) {
-                Some((503, _)) | None => sleep(Duration::from_millis(200)),
-                Some(response) => return response,
-            }
-        }
-        panic!("{method} {path} got no response");
-    }
-
-    /// Sends a request once. Returns `None` if the member is not listening yet.
-    fn try_send(&self, method: &str, path: &str, body: &str) -> Option<(u16, Value)> {
-        let mut socket = TcpStream::connect(&self.http).ok()?;
-        let length = body.len();
-        write!(
-            socket,
-            "{method} {path} HTTP/1.1\r\nhost: {}\r\nconnection: close\r\n\
-             content-type: application/json\r\ncontent-length: {length}\r\n\r\n{body}",
-            self.http
-        )
-        .unwrap();
-        let mut response = String::new();
-        socket.read_to_string(&mut response).unwrap();
-        let (head, body) = response.split_once("\r\n\r\n").expect("a head and a body");
-        let status = head.split(' ').nth(1).expect("a status").parse().unwrap();
-        Some((status, serde_json::from_str(body).expect("JSON")))
-    }
-
-    /// Stops the member with SIGTERM, and asserts that it exits successfully.
-    fn stop(mut self) {
-        let signalled = Command::new("kill").arg(self.process.id().to_string()).status().unwrap();
-        assert!(
-            signalled.success() && self.process.wait().unwrap().success(),
-            "the member must exit successfully"
-        );
+        eventually_blocking("the member to listen", || TcpStream::connect(&self.0));
+        let request = format!("{method} {path}");
+        eventually_blocking(&request, || {
+            let response = http::send(&self.0, &request, "Content-Type: application/json\r\n", body).unwrap();
+            let (status, body) = http::status_and_body(&response);
+            let body: Value = serde_json::from_str(body).expect("JSON");
+            if status == 503 { Err(body) } else { Ok((status, body)) }
+        })
     }
 
     fn put(&self, value: &str, version: u64) -> (u16, Value) {
@@ -72,26 +44,15 @@ impl Member {
     }
 }
 
-impl Drop for Member {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
 fn setting(value: &str, version: u64) -> Value {
     json!({ "value": value, "version": version })
 }
 
 #[test]
 fn settings_survive_kill_and_full_restart() {
-    let directory = tempfile::tempdir().unwrap();
-    let ports = [(); 6].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    let addresses = ports.map(|port| port.local_addr().unwrap().to_string());
-    let (peers, http) = addresses.split_at(3);
-    let start = |id| Member::start(id, directory.path(), peers, http);
-
-    let [one, two, three] = [1, 2, 3].map(start);
+    let mut cluster = ProcessCluster::default();
+    start_all(&mut cluster);
+    let [one, two, three] = [1, 2, 3].map(|id| Client(cluster.address(id, "http")));
     assert_eq!(one.put("dark", 0), (200, setting("dark", 1)));
     assert_eq!(two.get("theme"), (200, setting("dark", 1)));
     assert_eq!(two.put("light", 0), (409, setting("dark", 1)), "a write with a stale version is rejected");
@@ -100,7 +61,7 @@ fn settings_survive_kill_and_full_restart() {
     assert!(status == 400 && problem["error"].is_string(), "{status} {problem}");
     assert_eq!(three.send("GET", "/health", "").0, 200);
 
-    drop(one);
+    cluster.kill(1);
     let mut response = two.put("light", 1);
     while response.0 == 504 {
         // The write may have been applied. In that case the retry is rejected, and its response contains the written setting.
@@ -109,10 +70,10 @@ fn settings_survive_kill_and_full_restart() {
     assert_eq!(response.1, setting("light", 2));
     assert_eq!(three.get("theme"), (200, setting("light", 2)));
 
-    two.stop();
-    three.stop();
-    let members = [1, 2, 3].map(start);
-    for member in &members {
+    cluster.terminate(2);
+    cluster.terminate(3);
+    start_all(&mut cluster);
+    for member in [one, two, three] {
         assert_eq!(member.get("theme"), (200, setting("light", 2)));
     }
 }

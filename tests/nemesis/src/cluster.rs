@@ -7,7 +7,7 @@ use std::io::{ErrorKind, Write};
 use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::sleep;
@@ -16,6 +16,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Error, Result, anyhow, bail, ensure};
 use quorate::storage::StoppedLog;
 use quorate_network::Network;
+use tests::process::{Process, kill_all};
 
 use crate::options::programs;
 use crate::sandbox::Unsupported;
@@ -43,7 +44,7 @@ pub(crate) type CommandLine = Box<dyn Fn(&[u64]) -> String + Send>;
 struct Member {
     command_line: CommandLine,
     /// `None` while the member is down.
-    process: Option<Child>,
+    process: Option<Process>,
     /// The ID of the last process that got SIGTERM.
     terminated: Option<u32>,
     /// The member is being removed, and may then exit by itself.
@@ -216,7 +217,7 @@ impl Cluster {
         let mut command = self.network.command_on(host(id), program);
         command.args(words).current_dir(&self.directory).envs(self.clock_variables(id));
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        member.process = Some(command.spawn().context("cannot run `nsenter`")?);
+        member.process = Some(Process::spawn(&mut command).context("cannot run `nsenter`")?);
         Ok(())
     }
 
@@ -226,10 +227,9 @@ impl Cluster {
         // The lock keeps the operator from deleting a directory during its verification.
         let mut members = lock(&self.members);
         let victims = members.iter_mut().filter(|(id, _)| ids.contains(id));
-        let mut processes: Vec<_> = victims.filter_map(|(id, it)| Some((*id, it.process.take()?))).collect();
-        processes.iter_mut().try_for_each(|(_, process)| process.kill())?;
-        for (id, process) in &mut processes {
-            process.wait()?;
+        let processes: Vec<_> = victims.filter_map(|(id, it)| Some((*id, it.process.take()?))).collect();
+        kill_all(processes.iter().map(|(_, process)| process));
+        for (id, _) in &processes {
             self.verify_log(*id)?;
         }
         Ok(!processes.is_empty())
@@ -245,22 +245,21 @@ impl Cluster {
     }
 
     /// Sends a signal such as `-STOP` to a member. Returns the process ID, or `None` if the member is down.
-    pub(crate) fn signal(&self, id: u64, signal: &str) -> Result<Option<u32>> {
+    pub(crate) fn signal(&self, id: u64, signal: &str) -> Option<u32> {
         let mut members = lock(&self.members);
         let Some(Member { process: Some(process), terminated, .. }) = members.get_mut(&id) else {
-            return Ok(None);
+            return None;
         };
         if signal == "-TERM" {
             *terminated = Some(process.id());
         }
-        let status = Command::new("kill").args([signal, &process.id().to_string()]).status();
-        ensure!(status.context("cannot run `kill`")?.success(), "cannot send {signal} to member {id}");
-        Ok(Some(process.id()))
+        process.signal(signal);
+        Some(process.id())
     }
 
     /// Sends SIGTERM to a member, and waits for its exit. Returns false if the member was down.
     pub(crate) fn terminate(&self, id: u64) -> Result<bool> {
-        let Some(pid) = self.signal(id, "-TERM")? else { return Ok(false) };
+        let Some(pid) = self.signal(id, "-TERM") else { return Ok(false) };
         self.retry("an exit after SIGTERM", || {
             let members = lock(&self.members);
             let process = members.get(&id).and_then(|member| member.process.as_ref());
@@ -277,18 +276,15 @@ impl Cluster {
     /// Kills a member permanently, and deletes its data directory.
     pub(crate) fn retire(&self, id: u64) -> Result<()> {
         self.reap()?;
-        let member = lock(&self.members).remove(&id);
-        if let Some(mut process) = member.and_then(|member| member.process) {
-            process.kill()?;
-            process.wait()?;
-        }
+        // Dropping the member kills its process.
+        lock(&self.members).remove(&id);
         Ok(fs::remove_dir_all(self.directory.join(data(id)))?)
     }
 
     /// Collects the processes that have exited. Fails if an exit was not requested, or not clean.
     fn reap(&self) -> Result<()> {
         for (id, member) in lock(&self.members).iter_mut() {
-            let Some(status) = member.process.as_mut().map(Child::try_wait).transpose()?.flatten() else {
+            let Some(status) = member.process.as_ref().and_then(Process::exit_status) else {
                 continue;
             };
             let may_exit =

@@ -58,9 +58,9 @@ impl Fault {
                 Ok(was_running)
             }
             Self::Pause => {
-                let paused = cluster.signal(victim, "-STOP")?;
+                let paused = cluster.signal(victim, "-STOP");
                 hold()?;
-                cluster.signal(victim, "-CONT")?;
+                cluster.signal(victim, "-CONT");
                 Ok(paused.is_some())
             }
             Self::Isolate => cut(cluster, outbound.chain(inbound), hold),

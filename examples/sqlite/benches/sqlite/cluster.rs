@@ -59,7 +59,7 @@ impl Cluster {
         ]);
         program.args(if id == 1 { &["--initial", "initial"][..] } else { &["--join"] });
         program.stderr(File::options().create(true).append(true).open(self.log_file(id))?);
-        self.members.insert(id, Process(program.spawn()?));
+        self.members.insert(id, Process::spawn(&mut program)?);
         Ok(())
     }
 
@@ -94,7 +94,7 @@ impl Cluster {
         mut is_reached: impl FnMut(&Status) -> bool,
     ) -> Result<Status, Failure> {
         let (deadline, mut admin) = (Instant::now() + TIMEOUT, self.admin(id));
-        while Instant::now() < deadline && self.process(id)?.0.try_wait()?.is_none() {
+        while Instant::now() < deadline && self.process(id)?.exit_status().is_none() {
             match admin.statuses().await.pop().map(|(_, status)| status) {
                 Some(Ok(status)) if is_reached(&status) => return Ok(status),
                 Some(Ok(_)) => {}
@@ -113,7 +113,7 @@ impl Cluster {
 
     /// Returns a number from `/proc/PID/FILE` of a member.
     pub(crate) fn proc_field(&mut self, id: u64, file: &str, field: &str) -> Result<u64, Failure> {
-        let text = fs::read_to_string(format!("/proc/{}/{file}", self.process(id)?.0.id()))?;
+        let text = fs::read_to_string(format!("/proc/{}/{file}", self.process(id)?.id()))?;
         let value = text.lines().find_map(|line| line.strip_prefix(field)?.split_whitespace().next());
         Ok(value.ok_or_else(|| format!("/proc has no {field}"))?.parse()?)
     }

@@ -1,9 +1,8 @@
 //! Tests each row of the README's table of SQL that is not deterministic.
 
-use std::time::{Duration, Instant};
-
 use quorate::changes::ChangePosition;
 use replicated_sqlite::{Command, Sqlite, Statement, Value};
+use tests::wait::eventually;
 
 use crate::{Single, create_database, transaction, value};
 
@@ -295,11 +294,8 @@ fn existing_database_that_cannot_be_replicated_is_refused() {
 async fn timer_with_invalid_sql_is_deleted_and_reported() {
     let single = Single::start();
     single.execute(&["INSERT INTO quorate_timers VALUES (7, -1, CAST(x'ff' AS TEXT))"]).await.unwrap();
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while value(single.query("SELECT count(*) FROM quorate_timers").await) != 0.into() {
-        assert!(Instant::now() < deadline, "the timer does not fire");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    let timers = "SELECT count(*) FROM quorate_timers";
+    eventually("the timer to fire", async || value(single.query(timers).await) == 0.into()).await;
     assert_eq!(
         value(single.query("SELECT group_concat(body ->> 'timer') FROM quorate_outbox").await),
         "7".into()

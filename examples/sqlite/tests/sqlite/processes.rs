@@ -15,11 +15,10 @@ use quorate::disk::OnDisk;
 use quorate::{Client, Status};
 use replicated_sqlite::{Command, Sqlite, Statement, Value, cluster_name};
 use serde_json::{Value as Json, json};
-use tempfile::TempDir;
-use tests::ports::free_ports;
-use tests::process::Process;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tests::http;
+use tests::process_cluster::ProcessCluster;
+use tests::wait::eventually;
+use tokio::net::TcpListener;
 
 use crate::{create_database, transaction, value};
 
@@ -39,27 +38,13 @@ const INITIAL: &str = "
 /// The idempotency key and the body of each accepted call of the webhook.
 type Calls = Arc<Mutex<Vec<(String, String)>>>;
 
+/// Members with the ports "peer", "client" and "feed".
 struct Cluster {
-    members: BTreeMap<usize, Process>,
+    members: ProcessCluster,
     name: String,
     engine: &'static str,
-    /// The ports for members, for clients and for the feed, of 4 members each.
-    ports: [u16; 12],
     webhook: String,
     calls: Calls,
-    directory: TempDir,
-}
-
-/// Repeats `attempt` until it returns a value.
-async fn eventually<T>(subject: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        if let Some(value) = attempt().await {
-            return value;
-        }
-        assert!(Instant::now() < deadline, "timeout while waiting for {subject}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
 }
 
 /// Starts the receiver of the webhook, and returns its URL. The receiver fails its first call.
@@ -82,51 +67,41 @@ async fn receive_webhook(calls: Calls) -> String {
 
 impl Cluster {
     async fn start(engine: &'static str) -> Self {
-        let (directory, calls) = (tempfile::tempdir().unwrap(), Calls::default());
-        fs::write(directory.path().join("secret"), "a secret that all members share").unwrap();
-        create_database(&directory.path().join("initial"), INITIAL);
+        let members = ProcessCluster::default();
+        members.write_file("secret", "a secret that all members share");
+        create_database(&members.path("initial"), INITIAL);
+        let calls = Calls::default();
         let webhook = receive_webhook(calls.clone()).await;
-        let mut cluster = Self {
-            members: BTreeMap::new(),
-            name: cluster_name(),
-            engine,
-            ports: free_ports(),
-            webhook,
-            calls,
-            directory,
-        };
+        let mut cluster = Self { members, name: cluster_name(), engine, webhook, calls };
         (1..=3).for_each(|id| cluster.start_member(id));
         cluster
     }
 
-    fn address(&self, kind: usize, id: usize) -> String {
-        format!("127.0.0.1:{}", self.ports[4 * kind + id - 1])
-    }
-
-    fn list(&self, kind: usize, count: usize) -> String {
-        (1..=count).map(|id| format!("{id}={}", self.address(kind, id))).collect::<Vec<_>>().join(",")
-    }
-
     fn program(&self) -> Program {
         let mut program = Program::new(env!("CARGO_BIN_EXE_replicated-sqlite"));
-        program.current_dir(self.directory.path()).args([
+        program.current_dir(self.members.directory()).args([
             "--secret",
             "secret",
             "--cluster",
             &self.name,
             "--members",
-            &self.list(1, 3),
+            &self.members.address_list(1..=3, "client"),
         ]);
         program
     }
 
-    fn start_member(&mut self, id: usize) {
+    fn start_member(&mut self, id: u64) {
         let mut program = self.program();
         program.args(["serve", &id.to_string(), "--data", &id.to_string(), "--engine", self.engine]);
-        program.args(["--peers", &self.list(0, id.max(3)), "--listen", &self.address(1, id)]);
-        program.args(["--feed", &self.address(2, id), "--webhook", &self.webhook]);
+        program.args([
+            "--peers",
+            &self.members.address_list(1..=id.max(3), "peer"),
+            "--listen",
+            &self.members.address(id, "client"),
+        ]);
+        program.args(["--feed", &self.members.address(id, "feed"), "--webhook", &self.webhook]);
         program.args(if id == 4 { &["--join"][..] } else { &["--initial", "initial"] });
-        self.members.insert(id, Process::start(&mut program));
+        self.members.launch(id, &mut program);
     }
 
     /// Runs the program as a client, and returns its output.
@@ -139,11 +114,11 @@ impl Cluster {
     /// Runs `quorate` against member 1, and returns its output.
     async fn quorate(&self, arguments: &str) -> String {
         let mut quorate = tokio::process::Command::new(tests::programs::operator_tool());
-        quorate.current_dir(&self.directory).args([
+        quorate.current_dir(self.members.directory()).args([
             "--secret-file",
             "secret",
             "--endpoint",
-            &self.address(1, 1),
+            &self.members.address(1, "client"),
         ]);
         let output = quorate.args(arguments.split(' ')).output().await.unwrap();
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
@@ -151,8 +126,8 @@ impl Cluster {
 
     /// Kills all members, and renames the directory of member 1 to `survivor`. The other directories are lost.
     fn lose_majority(&mut self, survivor: &str) {
-        self.members.clear();
-        let path = |name| self.directory.path().join(name);
+        self.members.kill_all();
+        let path = |name| self.members.path(name);
         fs::rename(path("1"), path(survivor)).unwrap();
         ["2", "3"].map(path).iter().try_for_each(fs::remove_dir_all).unwrap();
     }
@@ -171,29 +146,27 @@ impl Cluster {
     }
 
     fn secret(&self) -> Secret {
-        Secret::from_file(self.directory.path().join("secret")).unwrap()
+        Secret::from_file(self.members.path("secret")).unwrap()
     }
 
-    fn client(&self, ids: impl IntoIterator<Item = usize>) -> Client<OnDisk<Sqlite>> {
-        let members: Vec<_> = ids.into_iter().map(|id| (id as u64, self.address(1, id))).collect();
+    fn client(&self, ids: impl IntoIterator<Item = u64>) -> Client<OnDisk<Sqlite>> {
+        let members: Vec<_> = ids.into_iter().map(|id| (id, self.members.address(id, "client"))).collect();
         let members = Remote::members_with_secret(self.name.clone(), members, self.secret());
         Client::with_config(members, ClientConfig::default().request_timeout(TIMEOUT))
     }
 
-    async fn status(&self, cluster: String, id: usize) -> Option<Status> {
-        let admin = AdminClient::remote(cluster, [self.address(1, id)], Some(self.secret()));
+    async fn status(&self, cluster: String, id: u64) -> Option<Status> {
+        let admin = AdminClient::remote(cluster, [self.members.address(id, "client")], Some(self.secret()));
         admin.statuses().await.remove(0).1.ok()
     }
 
     /// Returns the status code and the body of a page of the feed.
-    async fn page(&self, id: usize, from: &str) -> (u16, String) {
-        let mut socket =
-            eventually("the feed", async || TcpStream::connect(self.address(2, id)).await.ok()).await;
-        let request = format!("GET /changes/{from} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
-        socket.write_all(request.as_bytes()).await.unwrap();
-        let mut response = String::new();
-        socket.read_to_string(&mut response).await.unwrap();
-        (response[9..12].parse().unwrap(), response.split_once("\r\n\r\n").unwrap().1.to_owned())
+    async fn page(&self, id: u64, from: &str) -> (u16, String) {
+        let address = self.members.address(id, "feed");
+        let response =
+            eventually("the feed", async || http::get(&address, &format!("/changes/{from}"))).await;
+        let (status, body) = http::status_and_body(&response);
+        (status, body.to_owned())
     }
 
     /// Reads the feed from `from` up to the statement `last`, with each page from another member. Returns the account of each transfer.
@@ -247,17 +220,20 @@ async fn members_serve_timer_webhook_and_feed(engine: &'static str) {
     // Leaderless Paxos has a fixed membership. Only a snapshot can give the new member the initial rows.
     if engine != "paxos" {
         cluster.start_member(4);
-        cluster.run(&["add", "4", &cluster.address(0, 4)]).await;
+        cluster.run(&["add", "4", &cluster.members.address(4, "peer")]).await;
         assert_eq!(cluster.page(4, &feed_start).await.0, 410);
     }
 
-    let members: Vec<_> =
-        cluster.members.keys().map(|id| format!("{id} 1 {}", cluster.address(1, *id))).collect();
+    let members: Vec<_> = cluster
+        .members
+        .running()
+        .into_iter()
+        .map(|id| format!("{id} 1 {}", cluster.members.address(id, "client")))
+        .collect();
     let listed = "SELECT group_concat(concat_ws(' ', id, is_voter, client_address)) FROM quorate_members";
-    eventually("labels", async || (value(select(listed).await) == (*members.join(",")).into()).then_some(()))
-        .await;
+    eventually("labels", async || value(select(listed).await) == (*members.join(",")).into()).await;
     let pending = "SELECT (SELECT count(*) FROM quorate_timers) + (SELECT count(*) FROM quorate_outbox)";
-    eventually("timer and outbox", async || (value(select(pending).await) == 0.into()).then_some(())).await;
+    eventually("timer and outbox", async || value(select(pending).await) == 0.into()).await;
     assert_eq!(value(select("SELECT count(*) FROM alarms").await), 1.into());
     assert_eq!(value(select("SELECT count(*) FROM transfers").await), TRANSFERS.into());
     assert_eq!(
@@ -271,7 +247,7 @@ async fn members_serve_timer_webhook_and_feed(engine: &'static str) {
     assert_eq!(cluster.transfers_in_feed(feed_start, "SELECT 'end'").await, accounts);
     assert_replicas_are_equal(&cluster).await;
     assert!(cluster.status("sqlite-3.0.0".to_owned(), 1).await.is_none(), "another version is refused");
-    assert!(cluster.members.pop_first().unwrap().1.end_by("-TERM"));
+    cluster.members.terminate(1);
 }
 
 /// An event may arrive again, with the same key.
@@ -289,18 +265,16 @@ fn assert_events_arrived_in_order(calls: &Calls) {
 async fn assert_replicas_are_equal(cluster: &Cluster) {
     // Each member publishes its client address after its start. That write must not fall between the reads below.
     let unpublished = vec![Statement::new("SELECT id FROM quorate_members WHERE client_address IS NULL")];
-    let published = async {
-        while !cluster.client([1]).query(&unpublished).await.unwrap().unwrap()[0].rows.is_empty() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), published).await.unwrap();
+    eventually("the client addresses", async || {
+        cluster.client([1]).query(&unpublished).await.unwrap().unwrap()[0].rows.is_empty()
+    })
+    .await;
     let tables =
         ["accounts", "transfers", "alarms", "quorate_members", "quorate_rejected", "sqlite_sequence"];
     let query = tables.map(|table| Statement::new(format!("SELECT * FROM {table}"))).to_vec();
     let expected = cluster.client([1]).query(&query).await.unwrap().unwrap();
-    for id in cluster.members.keys() {
-        assert_eq!(cluster.client([*id]).query(&query).await.unwrap().unwrap(), expected, "member {id}");
+    for id in cluster.members.running() {
+        assert_eq!(cluster.client([id]).query(&query).await.unwrap().unwrap(), expected, "member {id}");
     }
 }
 
@@ -338,7 +312,7 @@ async fn database_is_recovered_and_restored(engine: &'static str) {
     assert!(refused.contains("holds only the log of a state on disk"), "{refused}");
     cluster.start_anew("second", &format!("recover survivor {accepted} --into {{id}}")).await;
     assert_eq!(add(&cluster, 100).await, 111.into());
-    cluster.members.clear();
+    cluster.members.kill_all();
     (1..=3).for_each(|id| cluster.start_member(id));
     assert_eq!(add(&cluster, 100).await, 211.into());
     assert_replicas_are_equal(&cluster).await;

@@ -8,13 +8,14 @@ use quorate::config::ClientListenerConfig;
 use quorate::local::{LocalNetwork, MemoryLog};
 use quorate::{Node, NodeConfig, Raft};
 use tests::sum::Sum;
+use tests::wait::eventually;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Command;
 use tokio::time::timeout;
 
 use crate::json::json_output;
-use crate::{QUORATE, SECRET, TIMEOUT, cluster, endpoints, operator_command, quorate, wait_for};
+use crate::{QUORATE, SECRET, TIMEOUT, cluster, endpoints, operator_command, quorate};
 
 /// A short benchmark whose bound holds on a loaded machine.
 const BENCH: &str = "bench --duration 0.5 --latency-bound 60000 --connections 2";
@@ -58,8 +59,10 @@ async fn bench_writes_count_towards_snapshots_of_every_member() {
     let (before, _) = nodes[0].propose_indexed(1).await.unwrap();
     let arguments = format!("{BENCH} --only writes --rates 40 --size 100000");
     json_output(&listener.local_addr().to_string(), &arguments).await;
-    wait_for("all members took a snapshot", || nodes.iter().all(|node| node.status().snapshot > before))
-        .await;
+    eventually("all members took a snapshot", async || {
+        nodes.iter().all(|node| node.status().snapshot > before)
+    })
+    .await;
 }
 
 #[tokio::test]

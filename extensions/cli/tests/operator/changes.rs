@@ -2,8 +2,9 @@
 
 use quorate::NodeId;
 use quorate::local::LocalNetwork;
+use tests::wait::eventually;
 
-use crate::{cluster, cluster_on, endpoints, run_until, wait_for};
+use crate::{cluster, cluster_on, endpoints, run_until};
 
 #[tokio::test]
 async fn learner_add_address_and_promote_succeed() {
@@ -40,12 +41,12 @@ async fn remove_voter_needed_for_majority_requires_force() {
 
     // Nothing commits until node 3 is back. Meanwhile the operator loses the connection.
     let disconnect = async {
-        let has_begun = || nodes[..2].iter().all(|node| node.status().membership.is_joint());
-        wait_for("the removal has begun", has_begun).await;
+        let has_begun = async || nodes[..2].iter().all(|node| node.status().membership.is_joint());
+        eventually("the removal has begun", has_begun).await;
         drop(listeners);
     };
     let forced = run_until(&endpoints, "remove 2 --force --yes --json", r#""may_have_happened":true"#);
     assert_eq!(tokio::join!(forced, disconnect).0.0, 1);
     network.heal();
-    wait_for("node 2 is removed", || !nodes[0].status().membership.contains(NodeId(2))).await;
+    eventually("node 2 is removed", async || !nodes[0].status().membership.contains(NodeId(2))).await;
 }

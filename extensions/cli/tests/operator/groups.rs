@@ -1,7 +1,6 @@
 //! Tests with hosts that serve several groups on a single port each.
 
 use std::path::Path;
-use std::time::Duration;
 
 use quorate::client::{ClientAccess, Permission, Remote, Secret};
 use quorate::config::{ClientConfig, ClientListenerConfig, FileLogConfig};
@@ -10,6 +9,7 @@ use quorate::local::LocalNetwork;
 use quorate::{Client, ClientListener, Error, Host, Node, Raft, Tcp};
 use serde_json::{Value, from_str, json};
 use tests::sum::Sum;
+use tests::wait::eventually;
 
 use crate::json::{json_error, json_output};
 use crate::{SECRET, cluster, endpoints, quorate, run_until};
@@ -89,12 +89,10 @@ async fn clients_reach_named_group_while_groups_are_added_and_removed() {
     };
     ask().await.unwrap();
     assert!(machines[0].listener.remove_group(7) && !machines[0].listener.remove_group(7));
-    let refused = async {
-        while !ask().await.is_err_and(|error| error.to_string().contains("it does not serve group 7")) {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(crate::TIMEOUT, refused).await.unwrap();
+    eventually("the refusal", async || {
+        ask().await.is_err_and(|error| error.to_string().contains("it does not serve group 7"))
+    })
+    .await;
     assert_eq!(group_7_client.execute(&1).await, Ok(9), "the other hosts serve group 7");
     machines[0].listener.add_group(machines[0].replicas[1].clone()).unwrap();
     run_until(&addresses(&machines)[0].1, "--group 7 members", "Group 7:\nNODE").await;

@@ -2,11 +2,12 @@
 
 use quorate::backup::{BackupError, BackupUpload};
 use serde_json::{Value, from_str, json};
+use tests::wait::eventually;
 use tokio::io::{copy, sink};
 use tokio::sync::Notify;
 
 use crate::files::{ANY_PORT, accept_backup, restore_listener};
-use crate::{cluster, endpoints, run_until, run_with_streams, wait_for};
+use crate::{cluster, endpoints, run_until, run_with_streams};
 
 /// Runs a command with `--json`, asserts that it succeeds and prints exactly 1 value, and returns the value.
 pub(crate) async fn json_output(endpoints: &str, arguments: &str) -> Value {
@@ -45,7 +46,7 @@ async fn json_flag_prints_results_as_json() {
         assert!(value(change, "done").await["done"].is_string());
     }
     let snapshot = value("snapshot", "snapshot_index").await["snapshot_index"].as_u64().unwrap();
-    wait_for("the status has the snapshot", || nodes[0].0.status().snapshot.0 == snapshot).await;
+    eventually("the status has the snapshot", async || nodes[0].0.status().snapshot.0 == snapshot).await;
 
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("counters").display().to_string();

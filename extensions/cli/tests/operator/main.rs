@@ -11,13 +11,13 @@ mod listeners;
 mod offline;
 mod partitions;
 mod problems;
-mod runbook;
+mod service;
 mod status;
 mod terminal;
 mod values;
 
 use std::process::{Output, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate::admin::NewCluster;
 use quorate::backup::{RestoreListener, restore_backup};
@@ -27,9 +27,10 @@ use quorate::local::{LocalNetwork, MemoryLog};
 use quorate::{ClientListener, FileLog, Node, NodeConfig, Raft};
 use rcgen::{CertificateParams, KeyPair};
 use tempfile::NamedTempFile;
+use tests::process::RERUN;
 use tests::sum::Sum;
+use tests::wait::eventually;
 use tokio::process::Command;
-use tokio::time::sleep;
 
 const SECRET: &str = "a secret of operators";
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
@@ -93,23 +94,12 @@ async fn quorate(endpoints: &str, arguments: &str) -> (i32, String) {
 
 /// Runs `quorate` repeatedly until its output contains `wanted`, because an election may interfere on a loaded machine.
 async fn run_until(endpoints: &str, arguments: &str, wanted: &str) -> (i32, String) {
-    let begun = Instant::now();
-    loop {
-        let (code, output) = quorate(endpoints, arguments).await;
-        if output.contains(wanted) {
-            return (code, output);
-        }
-        assert!(begun.elapsed() < TIMEOUT, "quorate {arguments}: {output}");
-        sleep(Duration::from_millis(200)).await;
-    }
-}
-
-async fn wait_for(description: &str, condition: impl Fn() -> bool) {
-    let begun = Instant::now();
-    while !condition() {
-        assert!(begun.elapsed() < TIMEOUT, "timed out waiting until: {description}");
-        sleep(Duration::from_millis(10)).await;
-    }
+    RERUN
+        .until(&format!("{wanted:?} from quorate {arguments}"), async || {
+            let (code, output) = quorate(endpoints, arguments).await;
+            if output.contains(wanted) { Ok((code, output)) } else { Err(output) }
+        })
+        .await
 }
 
 #[tokio::test]
@@ -250,7 +240,7 @@ async fn local_backup_without_leader_succeeds() {
     let nodes = cluster_on(&network).await;
     let applied = nodes[0].0.take_snapshot().await.unwrap();
     network.isolate(1);
-    wait_for("node 1 has no leader", || nodes[0].0.known_leader().is_none()).await;
+    eventually("node 1 has no leader", async || nodes[0].0.known_leader().is_none()).await;
     let (address, directory) = (endpoints(&nodes[..1]), tempfile::tempdir().unwrap());
     let backup = format!("backup {}", directory.path().join("counters").display());
 

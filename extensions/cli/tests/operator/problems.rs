@@ -5,7 +5,7 @@
 mod faults;
 
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate::client::{ClientAccess, Permission, Secret};
 use quorate::config::ClientListenerConfig;
@@ -15,11 +15,11 @@ use quorate::{ClientListener, Node, NodeConfig, Raft};
 use serde_json::Value;
 use status_page::StatusPage;
 use tests::links::Links;
+use tests::process::RERUN;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::sleep;
 
-use crate::{SECRET, TIMEOUT, quorate, run_until};
+use crate::{SECRET, quorate, run_until};
 use faults::{Faults, FaultyLog, Machine};
 
 /// A member with its listeners and its injected faults.
@@ -60,22 +60,25 @@ impl Member {
 
     /// Waits until the page and the metrics agree on whether there is a problem of this kind. Returns the page's data.
     async fn wait_until_shown(&self, kind: ProblemKind, is_expected: bool) -> Value {
-        let start = Instant::now();
-        loop {
-            let page: Value =
-                serde_json::from_str(self.get("/status.json").await.split_once("\r\n\r\n").unwrap().1)
-                    .unwrap();
-            let is_on_page =
-                page["problems"].as_array().unwrap().iter().any(|problem| problem["kind"] == kind.name());
-            let (metrics, label) = (self.get("/metrics").await, format!("kind=\"{}\"", kind.name()));
-            let mut series =
-                metrics.lines().filter(|line| line.starts_with("quorate_problems{") && line.contains(&label));
-            if (is_on_page, series.any(|line| !line.ends_with(" 0"))) == (is_expected, is_expected) {
-                return page;
-            }
-            assert!(start.elapsed() < TIMEOUT, "{kind:?} is expected: {is_expected}\n{page:#}");
-            sleep(Duration::from_millis(200)).await;
-        }
+        RERUN
+            .until(&format!("{kind:?} to be shown: {is_expected}"), async || {
+                let page: Value =
+                    serde_json::from_str(self.get("/status.json").await.split_once("\r\n\r\n").unwrap().1)
+                        .unwrap();
+                let is_on_page =
+                    page["problems"].as_array().unwrap().iter().any(|problem| problem["kind"] == kind.name());
+                let (metrics, label) = (self.get("/metrics").await, format!("kind=\"{}\"", kind.name()));
+                let mut series = metrics
+                    .lines()
+                    .filter(|line| line.starts_with("quorate_problems{") && line.contains(&label));
+                let is_in_metrics = series.any(|line| !line.ends_with(" 0"));
+                if is_on_page == is_expected && is_in_metrics == is_expected {
+                    Ok(page)
+                } else {
+                    Err(page.to_string())
+                }
+            })
+            .await
     }
 
     /// Asserts that the page, the metrics and `quorate status` show the problem. Returns the page's data and the program's output.

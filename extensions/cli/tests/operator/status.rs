@@ -4,10 +4,11 @@ use std::process::Stdio;
 
 use quorate::NodeConfig;
 use quorate::local::LocalNetwork;
+use tests::wait::eventually;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 
-use crate::{QUORATE, TIMEOUT, cluster, cluster_with, endpoints, operator_command, run_until, wait_for};
+use crate::{QUORATE, TIMEOUT, cluster, cluster_with, endpoints, operator_command, run_until};
 
 const SUSPICION: &str = "node 3 at 10.0.0.3:7000 is suspected to be dead: silent for 10 s";
 
@@ -18,7 +19,7 @@ async fn status_shows_newest_leader_warnings_not_as_problems() {
     for (node, _) in &nodes[..3] {
         (1..=5).for_each(|step| node.warn(format!("step {step} of node {}", node.id())));
         node.warn(format!("{SUSPICION}\x1b[2J\nNo problems?"));
-        wait_for("the warnings are in the status", || {
+        eventually("the warnings are in the status", async || {
             node.status().notes.iter().any(|note| note.starts_with(SUSPICION))
         })
         .await;

@@ -5,11 +5,12 @@ use std::process::Stdio;
 use quorate::NodeId;
 use quorate::local::LocalNetwork;
 use tempfile::NamedTempFile;
+use tests::wait::eventually;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Child;
 use tokio::time::timeout;
 
-use crate::{QUORATE, TIMEOUT, cluster, cluster_on, endpoints, operator_command, wait_for};
+use crate::{QUORATE, TIMEOUT, cluster, cluster_on, endpoints, operator_command};
 
 /// A `quorate` process on a pseudo-terminal.
 struct Terminal {
@@ -101,7 +102,7 @@ async fn risky_removal_proceeds_only_after_confirmation() {
             break;
         }
     }
-    wait_for("node 3 is removed", || !nodes[0].0.status().membership.contains(NodeId(3))).await;
+    eventually("node 3 is removed", async || !nodes[0].0.status().membership.contains(NodeId(3))).await;
 }
 
 #[tokio::test]

@@ -38,7 +38,7 @@ fn range(stream: u32, authority: &[u8], data_flags: u8) -> Vec<u8> {
 
 /// Sends `frames` at once, and waits until each of `streams` has received a message.
 async fn assert_responses(frames: &[u8], mut streams: Vec<u32>) {
-    let (_node, url) = crate::start_plain(1, NodeConfig::default()).await;
+    let (_node, url) = super::start_plain(1, NodeConfig::default()).await;
     let mut socket = TcpStream::connect(url.trim_start_matches("http://")).await.unwrap();
     let start = [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &frame(SETTINGS, 0, 0, b"")].concat();
     socket.write_all(&[&start, frames].concat()).await.unwrap();

@@ -26,13 +26,14 @@ use quorate_etcd::{PortServices, ServerConfig};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tests::authority::Authority;
+use tests::wait::eventually;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tonic::body::Body;
 
-use crate::ports::{connect, mutual_tls};
-use crate::{first_member, table_file};
+use super::ports::{connect, mutual_tls};
+use super::{first_member, table_file};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const VERSIONS: [Version; 2] = [Version::HTTP_11, Version::HTTP_2];
@@ -256,20 +257,18 @@ async fn gateway_lock_call_ends_at_timeout_or_disconnect() {
         call(address, "/v3/lease/grant", json!({"ID": id, "TTL": 600})).await;
     }
     let lock = |lease| post("/v3/lock/lock", json!({"name": "YQ==", "lease": lease}));
-    let wait_for_queue = |length: &'static str| {
-        timeout(PATIENCE, async move {
-            while call(address, "/v3/kv/range", json!({"key": "YQ==", "range_end": "Yg=="})).await["count"]
-                != length
-            {
-                sleep(Duration::from_millis(10)).await;
-            }
+    let wait_for_queue = async |length: &str| {
+        let range = json!({"key": "YQ==", "range_end": "Yg=="});
+        eventually("the length of the queue", async || {
+            call(address, "/v3/kv/range", range.clone()).await["count"] == length
         })
+        .await;
     };
     assert_eq!(send(address, Version::HTTP_11, lock(1)).await.status(), 200);
     let waiting = tokio::spawn(send(address, Version::HTTP_11, lock(2)));
-    wait_for_queue("2").await.unwrap();
+    wait_for_queue("2").await;
     waiting.abort();
-    wait_for_queue("1").await.unwrap();
+    wait_for_queue("1").await;
     assert_eq!(
         send(address, Version::HTTP_11, with_header(lock(3), "grpc-timeout", "50m")).await.status(),
         504

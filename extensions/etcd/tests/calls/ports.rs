@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::first_member;
+use super::first_member;
 use credentials::pem;
 use credentials::tls::{Certificate, authorities, caller};
 use quorate::{Node, NodeConfig};
@@ -16,6 +16,7 @@ use quorate_etcd::{
 use rcgen::DnType;
 use tempfile::TempDir;
 use tests::authority::Authority;
+use tests::wait::eventually;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -199,18 +200,11 @@ async fn unusable_certificate_does_not_replace_certificate_in_use() {
         std::fs::write(directory.path().join("key.pem"), key).unwrap();
         connect(address, &authority, Some("client")).await.unwrap();
         let expected = rcgen::date_time_ymd(expected_year, 1, 1).unix_timestamp().unsigned_abs() * 1000;
-        let reported = async {
-            loop {
-                let certificates = node.health_report().await.unwrap().certificates;
-                if certificates.len() == 2 && certificates[0].not_after.0 == expected {
-                    return;
-                }
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        };
-        timeout(Duration::from_secs(60), reported)
-            .await
-            .expect("the certificate and its authority are reported");
+        eventually("the report of the certificate and its authority", async || {
+            let certificates = node.health_report().await.unwrap().certificates;
+            certificates.len() == 2 && certificates[0].not_after.0 == expected
+        })
+        .await;
     }
 }
 

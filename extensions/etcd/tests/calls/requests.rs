@@ -17,6 +17,7 @@ use quorate_etcd::wire::{
     WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use quorate_etcd::{Access, AccountChange, Caller, Command, State};
+use tests::wait::eventually;
 use tokio::time::timeout;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
@@ -30,7 +31,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Starts member 1 of a cluster of `members` and connects to it. The other members do not run.
 async fn connect_to_first(members: u64) -> (Node<State>, Channel) {
     let (node, url) =
-        crate::start_plain(members, NodeConfig::default().request_deadline(Duration::from_secs(2))).await;
+        super::start_plain(members, NodeConfig::default().request_deadline(Duration::from_secs(2))).await;
     (node, Endpoint::from_shared(url).unwrap().connect().await.unwrap())
 }
 
@@ -343,14 +344,14 @@ async fn lock_request_without_permission_fails_and_leaves_queue() {
         let range = RangeRequest { key: "a/l/".into(), range_end: "a/l0".into(), ..RangeRequest::default() };
         call_as::<_, RangeResponse>(&channel, &root, "/etcdserverpb.KV/Range", range).await.unwrap().count
     };
-    timeout(TIMEOUT, async { while keys().await < 2 {} }).await.unwrap();
+    eventually("two keys", async || keys().await >= 2).await;
     let forbid = AccountChange::RevokeRole { user: "ann".to_owned(), role: "r".to_owned() };
     change_accounts(&node, forbid).await;
     let unlock = UnlockRequest { key: holder_key };
     call_as::<_, UnlockResponse>(&channel, &root, "/v3lockpb.Lock/Unlock", unlock).await.unwrap();
     let refused = timeout(TIMEOUT, waiting).await.unwrap().unwrap().unwrap_err();
     assert_eq!(refused.message(), "etcdserver: permission denied");
-    timeout(TIMEOUT, async { while keys().await > 0 {} }).await.unwrap();
+    eventually("no keys", async || keys().await == 0).await;
 }
 
 /// `UserAdd` has `hashedPassword` in field 4, and `UserChangePassword` in field 3. Empty fields are not sent.

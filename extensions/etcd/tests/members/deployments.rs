@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use credentials::tls::{Certificate, authorities, caller};
@@ -19,14 +19,15 @@ use quorate_etcd::wire::{
     RequestOp, StatusRequest, TxnRequest, UserAddOptions,
 };
 use rcgen::DnType;
-use tempfile::TempDir;
 use tests::authority::Authority;
-use tests::ports::free_ports;
-use tests::process::Process;
+use tests::process_cluster::ProcessCluster;
+use tests::wait::eventually;
 use tokio::net::{TcpStream, UnixStream};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tonic::Status;
+
+use super::processes::PROGRAM;
 
 /// Timeout for any step. Generous, because the machine may be loaded.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -35,9 +36,8 @@ const SECURE: &str = "https://127.0.0.1:{client}";
 
 /// The files and the ports of a member. Texts refer to them as `{dir}`, `{client}`, `{peer}`, `{http}` and `{metrics}`.
 struct Machine {
-    process: Option<Process>,
-    directory: TempDir,
-    ports: [u16; 4],
+    /// A directory of its own, and the process with the ID 1.
+    host: ProcessCluster,
     /// The socket on which systemd would listen.
     notifications: UnixDatagram,
     notify_socket: String,
@@ -46,23 +46,17 @@ struct Machine {
 impl Machine {
     /// Creates a directory with `ca.crt`, and with `server.crt` and `server.key` for the common name `name`.
     fn new(authority: &Authority, name: &str) -> Self {
-        let directory = TempDir::new().unwrap();
+        let host = ProcessCluster::default();
         let [certificate, key] = authority.issue_with(&["localhost", "127.0.0.1", "127.0.0.2"], |params| {
             params.distinguished_name.push(DnType::CommonName, name);
         });
         for (file, content) in [("ca.crt", authority.pem()), ("server.crt", certificate), ("server.key", key)]
         {
-            fs::write(directory.path().join(file), content).unwrap();
+            host.write_file(file, content);
         }
-        let socket = directory.path().join("notify");
+        let socket = host.path("notify");
         let notifications = UnixDatagram::bind(&socket).unwrap();
-        Self {
-            process: None,
-            directory,
-            ports: free_ports(),
-            notifications,
-            notify_socket: socket.display().to_string(),
-        }
+        Self { host, notifications, notify_socket: socket.display().to_string() }
     }
 
     fn alone() -> Self {
@@ -70,20 +64,17 @@ impl Machine {
     }
 
     fn path(&self, file: &str) -> PathBuf {
-        self.directory.path().join(file)
+        self.host.path(file)
     }
 
     fn expand(&self, text: &str) -> String {
-        let text = text.replace("{dir}", self.directory.path().to_str().unwrap());
-        let ports = ["{client}", "{peer}", "{http}", "{metrics}"].iter().zip(self.ports);
-        ports.fold(text, |text, (name, port)| text.replace(name, &port.to_string()))
+        self.host.expand(1, text)
     }
 
     /// Starts the member. `settings` has flags and variables, separated by whitespace, and comment lines.
     fn start(&mut self, settings: &str) {
-        self.process = None;
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-etcd"));
-        command.env("NOTIFY_SOCKET", &self.notify_socket).current_dir(self.directory.path());
+        let mut command = Command::new(PROGRAM);
+        command.env("NOTIFY_SOCKET", &self.notify_socket).current_dir(self.host.directory());
         for word in self
             .expand(settings)
             .lines()
@@ -95,7 +86,7 @@ impl Machine {
                 None => command.arg(word),
             };
         }
-        self.process = Some(Process::start(&mut command));
+        self.host.launch(1, &mut command);
     }
 
     fn wait_until_ready(&self) {
@@ -114,19 +105,16 @@ impl Machine {
 
     /// Connects to `url`, and waits for the port to open. TLS trusts the generated certificate if there is any.
     async fn connect(&self, url: &str) -> ByteStream {
-        let (url, begin) = (self.expand(url), Instant::now());
+        let url = self.expand(url);
         let (scheme, address) = url.split_once("://").unwrap();
-        let stream = loop {
-            let connected = if scheme.starts_with("unix") {
+        let stream = eventually(&url, async || {
+            if scheme.starts_with("unix") {
                 UnixStream::connect(address).await.map(ByteStream::new)
             } else {
                 TcpStream::connect(address).await.map(ByteStream::new)
-            };
-            match connected {
-                Err(_) if begin.elapsed() < TIMEOUT => sleep(Duration::from_millis(20)).await,
-                connected => break connected.unwrap(),
             }
-        };
+        })
+        .await;
         if !scheme.ends_with('s') {
             return stream;
         }
@@ -182,18 +170,6 @@ impl Machine {
     async fn assert_serves(&self, url: &str) {
         self.put(url, url.as_bytes()).await.unwrap();
         assert_eq!(self.get(url, false).await.unwrap().unwrap(), url);
-    }
-}
-
-/// Repeats `attempt` until it succeeds.
-async fn retry<T>(attempt: impl AsyncFn() -> Result<T, String>) -> T {
-    let begin = Instant::now();
-    loop {
-        match attempt().await {
-            Ok(result) => return result,
-            Err(error) => assert!(begin.elapsed() < TIMEOUT, "{error}"),
-        }
-        sleep(Duration::from_millis(20)).await;
     }
 }
 
@@ -285,7 +261,7 @@ async fn unix_sockets_and_wal_directory_survive_crash() {
     for url in ["unixs://{dir}/secure", SECURE] {
         machine.assert_serves(url).await;
     }
-    assert!(machine.process.take().unwrap().end_by("-TERM"));
+    machine.host.terminate(1);
     let exists = ["wal/log/IDENTITY", "data/log", "plain"].map(|file| machine.path(file).exists());
     assert_eq!(exists, [true, false, false]);
 }
@@ -330,7 +306,7 @@ async fn peer_with_other_common_name_is_rejected() {
     // A cluster bootstraps only with all initial members.
     start_all(&mut machines, "https", PEER_FILES);
     for machine in &mut machines {
-        machine.process = None;
+        machine.host.kill(1);
     }
     start_member(&mut machines, 2, "https", PEER_FILES);
     for position in 0..2 {
@@ -391,20 +367,23 @@ async fn request_above_limits_of_other_member_is_replicated() {
         assert_eq!(error, "etcdserver: too many operations in txn request");
     }
     // The members agree on their version shortly after they start.
-    retry(async || machines[0].call(PLAIN, "KV/Txn", transaction(1000)).await).await;
-    assert!(retry(async || machines[1].get(PLAIN, false).await).await.is_some());
+    eventually("the transaction", async || machines[0].call(PLAIN, "KV/Txn", transaction(1000)).await).await;
+    assert!(eventually("a read", async || machines[1].get(PLAIN, false).await).await.is_some());
     assert_eq!(
         machines[1].put(PLAIN, &vec![0; 3 << 19]).await.unwrap_err(),
         "etcdserver: request is too large"
     );
-    retry(async || machines[0].put(PLAIN, &vec![0; 17 << 20]).await).await;
-    assert_eq!(retry(async || machines[1].get(PLAIN, false).await).await.unwrap().len(), 17 << 20);
+    eventually("a write", async || machines[0].put(PLAIN, &vec![0; 17 << 20]).await).await;
+    assert_eq!(
+        eventually("a read", async || machines[1].get(PLAIN, false).await).await.unwrap().len(),
+        17 << 20
+    );
 }
 
 /// Stops all members, and starts only the first.
 fn restart_first_alone(machines: &mut [Machine]) {
     for machine in &mut *machines {
-        machine.process = None;
+        machine.host.kill(1);
     }
     start_member(machines, 0, "http", "");
 }
@@ -415,13 +394,13 @@ async fn restarted_member_without_majority_serves_own_state() {
     start_all(&mut machines, "http", "");
     // The log records the commit index only every 64 entries.
     for _ in 0..70 {
-        retry(async || machines[0].put(PLAIN, b"kept").await).await;
+        eventually("a write", async || machines[0].put(PLAIN, b"kept").await).await;
     }
     restart_first_alone(&mut machines);
     let survivor = &machines[0];
     assert_eq!(survivor.http_status(PLAIN, "/livez").await, 200);
     survivor.call(PLAIN, "Maintenance/Status", StatusRequest {}).await.unwrap();
-    assert_eq!(retry(async || survivor.get(PLAIN, true).await).await.unwrap(), "kept");
+    assert_eq!(eventually("a read", async || survivor.get(PLAIN, true).await).await.unwrap(), "kept");
     assert!(!survivor.is_ready());
     start_member(&mut machines, 1, "http", "");
     machines[0].wait_until_ready();
@@ -433,13 +412,13 @@ async fn restarted_member_without_majority_does_not_forget_auth() {
     start_all(&mut machines, "http", "");
     let (first, root) = (&machines[0], || "root".to_owned());
     for _ in 0..70 {
-        retry(async || first.put(PLAIN, b"secret").await).await;
+        eventually("a write", async || first.put(PLAIN, b"secret").await).await;
     }
-    let digest_other_than = async |old: &[u8]| {
+    let digest_other_than = |old: &[u8]| {
         let digest = fs::read(first.path("data/accounts.sha256")).unwrap_or_default();
-        Some(digest).filter(|digest| digest != old).ok_or_else(|| "the digest is unchanged".to_owned())
+        Some(digest).filter(|digest| digest != old)
     };
-    let without_users = retry(async || digest_other_than(&[]).await).await;
+    let without_users = eventually("a new digest", async || digest_other_than(&[])).await;
     let add = AuthUserAddRequest {
         name: root(),
         password: String::new(),
@@ -451,7 +430,7 @@ async fn restarted_member_without_majority_does_not_forget_auth() {
         .await
         .unwrap();
     first.call(PLAIN, "Auth/AuthEnable", AuthEnableRequest {}).await.unwrap();
-    retry(async || digest_other_than(&without_users).await).await;
+    eventually("a new digest", async || digest_other_than(&without_users)).await;
     restart_first_alone(&mut machines);
     machines[0].get(PLAIN, true).await.unwrap_err();
 }

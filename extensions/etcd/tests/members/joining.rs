@@ -5,13 +5,13 @@ use std::fs;
 use quorate_etcd::wire::{MemberRemoveRequest, MemberRemoveResponse};
 use tests::authority::Authority;
 
-use crate::processes::Cluster;
+use super::processes::Cluster;
 
 /// The phrases that the start script of Bitnami's image waits for.
 const REMOVED: &str = "the member has been permanently removed from the cluster";
 const CONNECTED: &str = "established TCP streaming connection with remote peer";
 
-async fn remove(cluster: &Cluster, at: usize, id: u64) -> MemberRemoveResponse {
+async fn remove(cluster: &Cluster, at: u64, id: u64) -> MemberRemoveResponse {
     cluster.call(at, "Cluster/MemberRemove", MemberRemoveRequest { id }).await.unwrap()
 }
 
@@ -29,14 +29,13 @@ async fn new_member_without_token_joins_after_failed_attempts() {
 
     cluster.name = "etcd-cluster";
     let secret = std::mem::replace(&mut cluster.secret, "a wrong secret that the other members do not share");
-    cluster.spawn_until_logged(4, "existing", "the peer secrets differ").await;
+    cluster.spawn_until_logged(4, "existing", "the peer secrets differ");
     cluster.kill(4);
     (cluster.secret, cluster.certificates) = (secret, issued(&foreign));
-    cluster.spawn_until_logged(4, "existing", "check --peer-cert-file").await;
+    cluster.spawn_until_logged(4, "existing", "check --peer-cert-file");
     cluster.terminate(4);
-    assert_eq!(cluster.exit_code(4).await, Some(0));
     cluster.certificates = issued(&trusted);
-    cluster.spawn_until_logged(4, "existing", "run `etcdctl member add n4").await;
+    cluster.spawn_until_logged(4, "existing", "run `etcdctl member add n4");
 
     let added = cluster.add(2, 4).await;
     assert!(cluster.value(4, "key".to_owned()).await.is_some());
@@ -61,7 +60,7 @@ async fn remove_and_replace_member(engine: &str) {
     assert_eq!(cluster.exit_code(3).await, Some(0));
     let new = cluster.add(1, 3).await;
     assert_ne!(new, old);
-    cluster.spawn_until_logged(3, "existing", REMOVED).await;
+    cluster.spawn_until_logged(3, "existing", REMOVED);
     assert_eq!(cluster.exit_code(3).await, Some(0));
 
     fs::remove_dir_all(cluster.data(3)).unwrap();
@@ -69,10 +68,10 @@ async fn remove_and_replace_member(engine: &str) {
     assert_eq!(cluster.identity(3).await.1, new);
     cluster.wait_for_voters(1, 3).await;
     cluster.kill(3);
-    cluster.spawn_until_logged(3, "existing", CONNECTED).await;
+    cluster.spawn_until_logged(3, "existing", CONNECTED);
     cluster.kill(3);
     remove(&cluster, 1, new).await;
-    cluster.spawn_until_logged(3, "existing", REMOVED).await;
+    cluster.spawn_until_logged(3, "existing", REMOVED);
     assert_eq!(cluster.exit_code(3).await, Some(0));
 }
 

@@ -8,20 +8,21 @@ use quorate_etcd::wire::{
     LeaseGrantResponse, LeaseLeasesRequest, LeaseLeasesResponse, PutRequest, PutResponse, RangeRequest,
     RangeResponse, StatusRequest, StatusResponse,
 };
+use tests::wait::eventually;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
-use crate::monitoring::{eventually, value};
-use crate::processes::Cluster;
+use super::monitoring::value;
+use super::processes::Cluster;
 
 const QUOTA_BYTES: i64 = 2 << 20;
 
-async fn status(cluster: &Cluster, id: usize) -> StatusResponse {
+async fn status(cluster: &Cluster, id: u64) -> StatusResponse {
     cluster.call(id, "Maintenance/Status", StatusRequest {}).await.unwrap()
 }
 
 /// Overwrites a key until member `id` refuses the write.
-async fn fill(cluster: &Cluster, id: usize) -> Status {
+async fn fill(cluster: &Cluster, id: u64) -> Status {
     let put = PutRequest { key: "key".into(), value: vec![0; 50_000].into(), ..PutRequest::default() };
     for _ in 0..100 {
         if let Err(status) = cluster.call::<_, PutResponse>(id, "KV/Put", put.clone()).await {

@@ -1,14 +1,12 @@
 //! The metrics that etcd's alert rules and dashboard use, and etcd's health endpoints.
 
-use std::time::Duration;
-
 use quorate_etcd::wire::alarm_request::AlarmAction;
 use quorate_etcd::wire::{
     AlarmRequest, AlarmResponse, AlarmType, MemberAddRequest, MemberAddResponse, PutRequest, PutResponse,
 };
-use tokio::time::{Instant, sleep};
+use tests::wait::eventually;
 
-use crate::processes::Cluster;
+use super::processes::Cluster;
 
 /// The series that rise when a member serves large puts, with their types. A series is a name and the start of its labels.
 const RISE_WITH_PUTS: [(&str, &str); 14] = [
@@ -39,17 +37,8 @@ pub(crate) fn value(page: &str, series: &str) -> Option<f64> {
         .reduce(|sum, value| sum + value)
 }
 
-/// Waits until `condition` holds.
-pub(crate) async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    let start = Instant::now();
-    while !condition().await {
-        assert!(start.elapsed() < Duration::from_secs(60), "timeout while waiting for {what}");
-        sleep(Duration::from_millis(50)).await;
-    }
-}
-
 /// Waits until `series` on member `id` is above its value on the page `before`.
-async fn assert_rises(cluster: &Cluster, id: usize, series: &str, before: &str) {
+async fn assert_rises(cluster: &Cluster, id: u64, series: &str, before: &str) {
     let before = value(before, series).or(Some(0.0));
     eventually(series, async || value(&cluster.metrics(id).await, series) > before).await;
 }
@@ -76,7 +65,7 @@ async fn series_of_traffic_rise_with_requests() {
     // The dashboard shows the difference as the number of open streams.
     let labels = r#"grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream""#;
     let ended = format!(r#"grpc_server_handled_total{{grpc_code="Canceled",{labels}"#);
-    let watch = cluster.watch(1, crate::everything()).await;
+    let watch = cluster.watch(1, super::everything()).await;
     let open = cluster.metrics(1).await;
     let started = value(&open, &format!("grpc_server_started_total{{{labels}"));
     assert_eq!((started, value(&open, &ended)), (Some(1.0), Some(0.0)));
@@ -148,7 +137,7 @@ async fn readyz_of_learner_or_with_corrupt_alarm_fails() {
     assert_response(&cluster, 1, "/livez", 200, "ok\n").await;
 }
 
-async fn assert_response(cluster: &Cluster, id: usize, path: &str, status: u16, end: &str) {
+async fn assert_response(cluster: &Cluster, id: u64, path: &str, status: u16, end: &str) {
     let response = cluster.get(id, path).await;
     assert!(
         response.starts_with(&format!("HTTP/1.1 {status}")) && response.ends_with(end),

@@ -3,10 +3,10 @@
 use std::fs;
 use std::process::Command;
 
-use crate::processes::Cluster;
+use super::processes::Cluster;
 
 /// Replaces a member's data directory by a copy.
-fn replace_by_copy(cluster: &Cluster, id: usize) {
+fn replace_by_copy(cluster: &Cluster, id: u64) {
     let (data, copy) = (cluster.data(id), cluster.data(id).with_extension("copy"));
     assert!(Command::new("cp").arg("-a").args([&data, &copy]).status().unwrap().success());
     fs::remove_dir_all(&data).unwrap();
@@ -40,7 +40,7 @@ async fn forced_cluster_on_paxos_engines_keeps_data_and_member_id() {
 #[tokio::test]
 async fn forced_cluster_refuses_old_member_grows_and_ignores_kept_flag() {
     let mut cluster = force_new_cluster("raft").await;
-    cluster.spawn_until_logged(2, "new", "belongs to the cluster").await;
+    cluster.spawn_until_logged(2, "new", "belongs to the cluster");
     cluster.kill(2);
     fs::remove_dir_all(cluster.data(2)).unwrap();
     cluster.add(1, 2).await;
@@ -49,7 +49,7 @@ async fn forced_cluster_refuses_old_member_grows_and_ignores_kept_flag() {
 
     cluster.kill(1);
     cluster.flags = vec!["--force-new-cluster"];
-    cluster.spawn_until_logged(1, "new", "--force-new-cluster is ignored").await;
+    cluster.spawn_until_logged(1, "new", "--force-new-cluster is ignored");
     cluster.wait_for_voters(1, 2).await;
     assert!(cluster.value(2, "later".to_owned()).await.is_some());
 
@@ -67,7 +67,7 @@ async fn copied_directory_starts_only_with_flag() {
     cluster.put(1, "key".to_owned()).await;
     cluster.kill(3);
     replace_by_copy(&cluster, 3);
-    cluster.spawn_until_logged(3, "new", "--accept-moved-data").await;
+    cluster.spawn_until_logged(3, "new", "--accept-moved-data");
     assert_eq!(cluster.exit_code(3).await, Some(1));
     for flags in [vec!["--accept-moved-data", "--rejoin-if-damaged"], vec![]] {
         cluster.flags = flags;
@@ -93,7 +93,7 @@ async fn damaged_member_of_changed_cluster_rejoins_only_with_flag() {
             fs::write(segment, [7; 8192]).unwrap();
         }
         cluster.flags.clear();
-        cluster.spawn_until_logged(id, "new", "--rejoin-if-damaged").await;
+        cluster.spawn_until_logged(id, "new", "--rejoin-if-damaged");
         assert_eq!(cluster.exit_code(id).await, Some(1));
         cluster.flags = vec!["--rejoin-if-damaged"];
         cluster.start_member(id, "new").await;

@@ -9,7 +9,7 @@ use quorate_etcd::wire::{
 use tempfile::TempDir;
 use tonic::Code;
 
-use crate::processes::Cluster;
+use super::processes::Cluster;
 
 const LEASE: i64 = 7;
 const OWNER_ONLY_MODES: [u32; 4] = [0o700, 0o600, 0o700, 0o600];
@@ -120,7 +120,7 @@ async fn snapshot_without_majority_restores_with_same_token_and_bump() {
     let restore_flags = std::mem::take(&mut cluster.flags);
     (1..=2).for_each(|id| cluster.spawn(id, "new"));
     // Member 3 still has the old data, the same token and the same address.
-    cluster.spawn_until_logged(3, "new", "belongs to the cluster").await;
+    cluster.spawn_until_logged(3, "new", "belongs to the cluster");
     cluster.kill(3);
     fs::remove_dir_all(cluster.data(3)).unwrap();
     cluster.flags = restore_flags;

@@ -5,21 +5,23 @@ use std::process::Command;
 
 use quorate::admin::AdminClient;
 use quorate::client::Secret;
+use tests::process::output_of;
 use tests::programs;
+use tests::wait::eventually_blocking;
 
 use crate::files::Files;
-use crate::processes::{Cluster, MEMBERS, kv, output_of, wait_for};
+use crate::processes::{Cluster, MEMBERS, kv};
 
 #[test]
 fn restore_after_cluster_loss_bootstraps_new_cluster() {
     let directory = Files::new();
     let (secret, backup) = (directory.write("secret", "secret of the operators"), directory.path("backup"));
     let mut cluster =
-        Cluster::start_with(&["--client-listen", "{sessions}", "--client-admin-secret-file", &secret]);
+        Cluster::start_with(&["--client-listen", "{host}:{client}", "--client-admin-secret-file", &secret]);
     cluster.set(1, "k", "v");
     let back_up = async {
         let secret = Secret::from_file(&secret).expect("the secret is valid");
-        let member = format!("127.0.0.1:{}", cluster.session_port(2));
+        let member = cluster.address(2, "client");
         let mut file = tokio::fs::File::create(&backup).await.expect("a file can be written");
         AdminClient::remote("kv", [member], Some(secret)).backup(&mut file).await.expect("a healthy cluster");
         file.sync_all().await.expect("the sync succeeds");
@@ -48,7 +50,7 @@ fn restore_after_cluster_loss_bootstraps_new_cluster() {
     }
     cluster.add_options(&["--cluster", "kv-2"]);
     MEMBERS.into_iter().for_each(|id| cluster.start_member(id));
-    let value = wait_for("the new cluster", || cluster.query::<String>(3, &["GET", "k"]).ok());
+    let value = eventually_blocking("the new cluster", || cluster.query::<String>(3, &["GET", "k"]));
     assert_eq!(value, "v");
     cluster.assert_converged();
 }

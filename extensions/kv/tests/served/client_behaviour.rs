@@ -6,14 +6,13 @@ use std::net::TcpStream;
 use std::{thread::sleep, time::Duration};
 
 use redis::RedisResult;
+#[cfg(target_os = "linux")]
+use tests::wait::eventually_blocking;
 
 use crate::differential::{RawConnection, encode};
 use crate::processes::{Cluster, TIMEOUT};
 #[cfg(target_os = "linux")]
-use crate::{
-    processes::{command, wait_for},
-    stopped::resident_kib,
-};
+use crate::{processes::command, stopped::resident_kib};
 
 /// Most libraries send a whole pipeline before they read. This pipeline exceeds the socket buffers of both sides.
 #[test]
@@ -21,7 +20,7 @@ fn long_pipeline_sent_before_reading_completes() {
     const COMMANDS: usize = 20_000;
     let cluster = Cluster::start();
     let text = "x".repeat(1000);
-    let mut stream = TcpStream::connect(("127.0.0.1", cluster.client_port(1))).expect("all members serve");
+    let mut stream = TcpStream::connect(cluster.address(1, "redis")).expect("all members serve");
     stream.set_write_timeout(Some(TIMEOUT)).expect("the timeout can be set");
     stream.set_read_timeout(Some(TIMEOUT)).expect("the timeout can be set");
     stream.write_all(&encode(&["ECHO", &text]).repeat(COMMANDS)).expect("the server accepts all commands");
@@ -36,8 +35,7 @@ fn http_request_executes_no_command() {
     let cluster = Cluster::start();
     // Either POST or `Host:` must suffice, because some proxies omit `Host:`.
     for head in ["POST / HTTP/1.0\r\n\r\n", "PUT / HTTP/1.1\r\nHost: localhost\r\n\r\n"] {
-        let mut stream =
-            TcpStream::connect(("127.0.0.1", cluster.client_port(1))).expect("all members serve");
+        let mut stream = TcpStream::connect(cluster.address(1, "redis")).expect("all members serve");
         stream.set_read_timeout(Some(TIMEOUT)).expect("the timeout can be set");
         stream
             .write_all(format!("{head}SET posted 1\r\nECHO done\r\n").as_bytes())
@@ -72,7 +70,7 @@ fn unsupported_command_error_names_missing_feature() {
         let help: Vec<String> = cluster.query(1, &[command, "help"]).expect("the help page exists");
         assert!(help[0].starts_with(command) && help.last().is_some_and(|line| line.contains("this help")));
     }
-    let info = RawConnection::connect(cluster.client_port(2)).exchange(&encode(&["INFO", "replication"]));
+    let info = RawConnection::connect(cluster.port(2, "redis")).exchange(&encode(&["INFO", "replication"]));
     assert!(info.contains("\\r\\nrole:master\\r\\nquorate_role:"), "{info}");
 }
 
@@ -114,12 +112,12 @@ fn memory_after_flushall_is_released() {
         (0..500).for_each(|key| {
             fill.arg(format!("{batch}-{key}")).arg(&value);
         });
-        wait_for("the keys to be set", || fill.query::<String>(&mut connection).ok());
+        eventually_blocking("the keys to be set", || fill.query::<String>(&mut connection));
     }
     let full = resident(&cluster, 1);
     assert!(full > 100_000_000, "{full} bytes");
-    wait_for("the keys to be deleted", || command(&["FLUSHALL"]).query::<String>(&mut connection).ok());
-    wait_for("the memory to be released", || (resident(&cluster, 1) < full / 2).then_some(()));
+    eventually_blocking("the keys to be deleted", || command(&["FLUSHALL"]).query::<String>(&mut connection));
+    eventually_blocking("the memory to be released", || resident(&cluster, 1) < full / 2);
 }
 
 /// No client reads or writes after the EXPIRE commands. The store's timer removes the keys 70 s after they have expired.
@@ -133,7 +131,7 @@ fn memory_of_expired_keys_in_idle_cluster_is_released() {
     let value = "v".repeat(1_000_000);
     for key in 0..KEYS {
         let fill = command(&["SET", &key.to_string(), &value]);
-        wait_for("a key to be set", || fill.query::<String>(&mut connection).ok());
+        eventually_blocking("a key to be set", || fill.query::<String>(&mut connection));
     }
     let full = resident(&cluster, 1);
     assert!(full > 100_000_000, "{full} bytes");
@@ -141,7 +139,7 @@ fn memory_of_expired_keys_in_idle_cluster_is_released() {
     (0..KEYS).for_each(|key| {
         expire_all.cmd("EXPIRE").arg(key).arg(1);
     });
-    wait_for("the TTLs to be set", || expire_all.query::<Vec<usize>>(&mut connection).ok());
+    eventually_blocking("the TTLs to be set", || expire_all.query::<Vec<usize>>(&mut connection));
     sleep(Duration::from_secs(70));
-    wait_for("the memory to be released", || (resident(&cluster, 1) < full / 2).then_some(()));
+    eventually_blocking("the memory to be released", || resident(&cluster, 1) < full / 2);
 }

@@ -2,12 +2,12 @@
 
 use std::io::Read;
 use std::net::TcpStream;
-use std::thread::{scope, sleep};
-use std::time::Duration;
+use std::thread::scope;
 
 use redis::RedisResult;
+use tests::wait::eventually_blocking;
 
-use crate::processes::{Cluster, MEMBERS, command, wait_for};
+use crate::processes::{Cluster, MEMBERS, command};
 
 #[test]
 fn pipelined_commands_take_effect_in_order() {
@@ -43,7 +43,6 @@ fn expired_key_never_reappears_on_any_member() {
         };
         let last = (0..100_000).find(|id| !present(*id)).expect("the key expires");
         assert!((last..last + 6).all(|id| !present(id)), "the key came back");
-        sleep(Duration::from_millis(10));
     }
 }
 
@@ -75,15 +74,15 @@ fn client_over_limit_gets_error() {
 
     let mut admitted = vec![connection];
     while admitted.len() < 5 {
-        admitted.push(wait_for("earlier connections to close", || cluster.connect(1).ok()));
+        admitted.push(eventually_blocking("earlier connections to close", || cluster.connect(1)));
     }
-    let mut one_more = TcpStream::connect(("127.0.0.1", cluster.client_port(1)))
+    let mut one_more = TcpStream::connect(cluster.address(1, "redis"))
         .expect("the member accepts the connection, to send the error");
     let mut output = String::new();
     one_more.read_to_string(&mut output).expect("the server closes the connection");
     assert_eq!(output, "-ERR max number of clients reached\r\n");
     drop(admitted);
-    wait_for("a free connection slot", || cluster.connect(1).ok());
+    eventually_blocking("a free connection slot", || cluster.connect(1));
 }
 
 /// `--value-bytes-max` is lowered to `--request-bytes-max`, which leaves no space for the rest of a SET.

@@ -1,15 +1,15 @@
 //! The warnings that a member prints, and a member whose output is full or closed.
 
 use std::fs::File;
-use std::io::{BufRead, BufReader, ErrorKind, Write, pipe};
+use std::io::{ErrorKind, Write, pipe};
 use std::net::{Shutdown, TcpStream};
 use std::process::{Command, Stdio};
-use std::sync::mpsc;
 use std::thread;
 
 use tests::process::Process;
+use tests::wait::eventually_blocking;
 
-use crate::processes::{Cluster, TIMEOUT, wait_for};
+use crate::processes::Cluster;
 
 #[test]
 fn member_with_full_or_closed_output_keeps_serving() {
@@ -20,10 +20,10 @@ fn member_with_full_or_closed_output_keeps_serving() {
     for [output, errors] in [[full(), full()], [closed_pipe(), closed_pipe()]] {
         // The member writes to both streams: its startup line, and a warning about this limit.
         let mut command = cluster.command(3);
-        let mut process =
-            Process::start(command.args(["--value-bytes-max", "60MB"]).stdout(output).stderr(errors));
-        wait_for("the member to serve writes", || cluster.query::<String>(3, &["SET", "k", "v"]).ok());
-        assert!(process.0.try_wait().expect("the process is a child").is_none(), "the member keeps running");
+        command.args(["--value-bytes-max", "60MB"]).stdout(output).stderr(errors);
+        let process = Process::spawn(&mut command).unwrap();
+        eventually_blocking("the member to serve writes", || cluster.query::<String>(3, &["SET", "k", "v"]));
+        assert!(process.exit_status().is_none(), "the member keeps running");
     }
 }
 
@@ -35,19 +35,9 @@ pub(crate) fn wait_for_log_line(
     words: &str,
     meanwhile: impl FnOnce(),
 ) -> String {
-    let mut process = Process::start(command.stdout(Stdio::null()).stderr(Stdio::piped()));
-    let errors = BufReader::new(process.0.stderr.take().expect("stderr is piped"));
-    let (sender, lines) = mpsc::channel();
-    thread::spawn(move || errors.lines().map_while(Result::ok).for_each(|line| drop(sender.send(line))));
-    wait_for("the member to serve", || cluster.query::<String>(1, &["PING"]).ok());
+    let process = cluster.start_substitute(1, command);
     meanwhile();
-    loop {
-        match lines.recv_timeout(TIMEOUT * 3) {
-            Ok(line) if line.contains(words) => return line,
-            Ok(_) => {}
-            Err(end) => panic!("no log line contains {words:?}: {end}"),
-        }
-    }
+    process.wait_for_log(words)
 }
 
 #[test]
@@ -67,8 +57,7 @@ fn library_warnings_are_printed() {
     let cluster = Cluster::unstarted(&[]);
     let connect_to_peer_port = || {
         // Not a valid handshake.
-        let mut stream =
-            TcpStream::connect(("127.0.0.1", cluster.peer_port(1))).expect("the peer port is open");
+        let mut stream = TcpStream::connect(cluster.address(1, "peer")).expect("the peer port is open");
         stream.write_all(&[b'x'; 100]).expect("the I/O succeeds");
     };
     let line =
@@ -111,8 +100,7 @@ fn assert_stall_is_logged(options: &[&str], requests: usize) {
     let cluster = Cluster::unstarted(options);
     let mut client = None;
     let flood = || {
-        let stream = TcpStream::connect(("127.0.0.1", cluster.client_port(1)))
-            .expect("the member accepts connections");
+        let stream = TcpStream::connect(cluster.address(1, "redis")).expect("the member accepts connections");
         let mut flooding = stream.try_clone().expect("the socket can be cloned");
         let word = "x".repeat(1 << 20);
         let request = format!("*2\r\n$4\r\nECHO\r\n${}\r\n{word}\r\n", word.len());
@@ -136,9 +124,8 @@ fn assert_stall_is_logged(options: &[&str], requests: usize) {
 fn idle_client_gets_keepalive_probes() {
     let mut cluster = Cluster::unstarted(&[]);
     cluster.start_member(1);
-    let client =
-        TcpStream::connect(("127.0.0.1", cluster.client_port(1))).expect("the member accepts connections");
+    let client = TcpStream::connect(cluster.address(1, "redis")).expect("the member accepts connections");
     let [server, client] =
         [client.peer_addr(), client.local_addr()].map(|end| end.expect("the socket is connected"));
-    wait_for("its connection to be probed", || tests::keepalive::is_probed(server, client).then_some(()));
+    eventually_blocking("its connection to be probed", || tests::keepalive::is_probed(server, client));
 }

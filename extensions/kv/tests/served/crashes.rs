@@ -3,7 +3,9 @@
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::thread::scope;
 
-use crate::processes::{Cluster, MEMBERS, command, wait_for};
+use tests::wait::eventually_blocking;
+
+use crate::processes::{Cluster, MEMBERS, command};
 
 #[test]
 fn leader_killed_and_restarted_converges() {
@@ -50,7 +52,7 @@ fn leader_killed_only_in_flight_request_has_unknown_outcome() {
         });
         let wait_for_writes = || {
             let enough = acknowledged.load(Ordering::Relaxed) + 50;
-            wait_for("more writes", || (acknowledged.load(Ordering::Relaxed) >= enough).then_some(()));
+            eventually_blocking("more writes", || acknowledged.load(Ordering::Relaxed) >= enough);
         };
         wait_for_writes();
         cluster.kill(leader);

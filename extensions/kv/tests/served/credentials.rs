@@ -2,17 +2,19 @@
 
 use std::process::Command;
 
+use tests::process::{output_of, run_to_end};
+
 use crate::files::Files;
-use crate::processes::{Cluster, kill_and_read_stderr, output_of, run_to_end};
+use crate::processes::Cluster;
 
 /// Starts `command` as member 3, and asserts that it cannot write while the other members can. Returns its standard error.
 pub(crate) fn assert_peer_rejected(cluster: &Cluster, command: &mut Command) -> String {
-    let process = cluster.start_piped(3, command);
+    let process = cluster.start_substitute(3, command);
     let acknowledged: Result<String, _> = cluster.query(3, &["SET", "k", "v"]);
     let refusal = acknowledged.expect_err("the peers reject the member");
     assert_eq!(refusal.code(), Some("CLUSTERDOWN"), "{refusal}");
     cluster.set(1, "k", "v");
-    kill_and_read_stderr(process)
+    process.log()
 }
 
 /// Returns the command of member `id`, with `options` instead of the cluster's credentials.

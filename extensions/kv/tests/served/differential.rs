@@ -2,23 +2,21 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::process::{Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use redis_protocol::resp2::decode::decode;
-use tempfile::TempDir;
 use testkit::Random;
+use tests::process::is_installed;
+use tests::process_cluster::ProcessCluster;
+use tests::wait::eventually_blocking;
 
-use crate::processes::{Cluster, MEMBERS, TIMEOUT, wait_for};
-use tests::ports::free_ports;
-use tests::process::Process;
+use crate::processes::{Cluster, MEMBERS, TIMEOUT};
 
 /// A `redis-server` process, which is killed on drop.
 pub(crate) struct RedisServer {
-    _process: Process,
+    _processes: ProcessCluster,
     pub(crate) port: u16,
-    _directory: TempDir,
 }
 
 impl RedisServer {
@@ -27,22 +25,16 @@ impl RedisServer {
     }
 
     fn start_with(options: &[&str]) -> Option<Self> {
-        let [port] = free_ports();
-        let directory = TempDir::new().expect("a temporary directory");
-        let started = Command::new("redis-server")
-            .args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""])
-            .args(["--proto-max-bulk-len", "1mb", "--databases", "1"])
-            .args(options)
-            .current_dir(directory.path())
-            .stdout(Stdio::null())
-            .spawn();
-        let Ok(process) = started else {
-            println!("skipped: no redis-server is installed to compare with");
+        if !is_installed("redis-server", "the comparison with Redis") {
             return None;
-        };
-        let redis_server = Self { _process: Process(process), port, _directory: directory };
-        wait_for("redis-server", || TcpStream::connect(("127.0.0.1", port)).ok());
-        Some(redis_server)
+        }
+        let mut processes = ProcessCluster::default();
+        let arguments = "--port {redis} --bind 127.0.0.1 --proto-max-bulk-len 1mb --databases 1";
+        let mut command = processes.command_for(1, "redis-server", arguments);
+        processes.launch(1, command.args(["--save", ""]).args(options));
+        let port = processes.port(1, "redis");
+        eventually_blocking("redis-server", || TcpStream::connect(("127.0.0.1", port)));
+        Some(Self { _processes: processes, port })
     }
 }
 
@@ -115,7 +107,7 @@ fn listed_commands_reply_as_in_redis() {
     let Some(redis_server) = RedisServer::start() else { return };
     let cluster = Cluster::start();
     let mut redis = RawConnection::connect(redis_server.port);
-    let mut members = MEMBERS.map(|id| RawConnection::connect(cluster.client_port(id)));
+    let mut members = MEMBERS.map(|id| RawConnection::connect(cluster.port(id, "redis")));
     let mut section_start = Instant::now();
     for (number, line) in LINES.lines().filter(|line| !line.is_empty()).enumerate() {
         if line.starts_with('#') {
@@ -161,7 +153,7 @@ fn random_pipelines_reply_as_in_redis() {
     let Some(redis_server) = RedisServer::start() else { return };
     let cluster = Cluster::start();
     let mut redis = RawConnection::connect(redis_server.port);
-    let mut members = MEMBERS.map(|id| RawConnection::connect(cluster.client_port(id)));
+    let mut members = MEMBERS.map(|id| RawConnection::connect(cluster.port(id, "redis")));
     let (mut random, start) = (Random::new(7), Instant::now());
     for round in 0..60 {
         let lines: Vec<String> = (0..=random.below(200)).map(|_| command(&mut random)).collect();
@@ -250,7 +242,7 @@ fn protocol_errors_close_connection_as_in_redis() {
         b"echo \"a b\"\r\n\r\n*0\r\nquit\r\n",
     ];
     for bytes in table {
-        let ours = RawConnection::connect(cluster.client_port(2)).send_until_closed(bytes);
+        let ours = RawConnection::connect(cluster.port(2, "redis")).send_until_closed(bytes);
         let redis = RawConnection::connect(redis_server.port).send_until_closed(bytes);
         assert_eq!(ours, redis, "{}", bytes.escape_ascii());
     }
@@ -262,7 +254,7 @@ fn authentication_replies_as_in_redis() {
     let Some(redis_server) = RedisServer::start_with(&OPTIONS) else { return };
     let mut cluster = Cluster::unstarted(&OPTIONS);
     cluster.start_member(1); // the commands of this test need no quorum
-    let ports = [cluster.client_port(1), redis_server.port];
+    let ports = [cluster.port(1, "redis"), redis_server.port];
     let [mut ours, mut redis] = ports.map(RawConnection::connect);
     for words in [
         &["GET", "a"][..],
@@ -325,7 +317,7 @@ fn resp3_replies_as_in_redis() {
     let Some(redis_server) = RedisServer::start() else { return };
     let cluster = Cluster::start();
     let mut redis = RawConnection::connect(redis_server.port);
-    let mut ours = RawConnection::connect(cluster.client_port(3));
+    let mut ours = RawConnection::connect(cluster.port(3, "redis"));
     for line in ["HELLO 4", "HELLO x", "HELLO 3 SETNAME a SETNAME", "HELLO 3 SETNAME a", "CLIENT GETNAME"] {
         let bytes = encode(&words(line));
         let (ours, redis) = (ours.exchange(&bytes), redis.exchange(&bytes));

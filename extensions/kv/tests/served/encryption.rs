@@ -5,17 +5,10 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 
 use crate::files::Files;
-use crate::processes::{Cluster, assert_refused, kv, output_of, wait_for};
+use crate::processes::{Cluster, assert_refused, kv};
 use tests::ports::free_ports;
-
-/// Returns whether the program `client` is installed. If not, prints that the test is skipped.
-fn is_installed(client: &str) -> bool {
-    let is_installed = Command::new(client).arg("--version").output().is_ok();
-    if !is_installed {
-        println!("skipped: no {client} is installed to connect with");
-    }
-    is_installed
-}
+use tests::process::{is_installed, output_of};
+use tests::wait::eventually_blocking;
 
 /// Returns an unstarted cluster with the additional `options`, whose members present the certificate for 127.0.0.1 to clients.
 fn encrypting(directory: &Files, options: &[&str]) -> Cluster {
@@ -25,7 +18,7 @@ fn encrypting(directory: &Files, options: &[&str]) -> Cluster {
 
 #[test]
 fn redis_clients_connect_with_tls() {
-    if !is_installed("redis-cli") {
+    if !is_installed("redis-cli", "redis_clients_connect_with_tls") {
         return;
     }
     let directory = Files::new().with_new_certificates();
@@ -66,9 +59,9 @@ fn redis_clients_connect_with_tls() {
     assert!(echo(&long, &directory.path("first-ca.pem")).trim_end() == long, "the whole text is echoed");
 
     let directory = directory.with_new_certificates();
-    cluster.signal(1, "-HUP");
-    wait_for("the new certificate", || {
-        (echo("hello", &directory.path("ca.pem")).trim_end() == "hello").then_some(())
+    cluster.process(1).signal("-HUP");
+    eventually_blocking("the new certificate", || {
+        echo("hello", &directory.path("ca.pem")).trim_end() == "hello"
     });
     assert!(
         !echo("hello", &directory.path("first-ca.pem")).contains("hello"),
@@ -78,7 +71,7 @@ fn redis_clients_connect_with_tls() {
 
 #[test]
 fn browsers_connect_with_tls() {
-    if !is_installed("curl") {
+    if !is_installed("curl", "browsers_connect_with_tls") {
         return;
     }
     let directory = Files::new().with_new_certificates();
@@ -97,7 +90,7 @@ fn browsers_connect_with_tls() {
 #[test]
 fn client_port_with_certificate_requires_tls() {
     let directory = Files::new().with_new_certificates();
-    let cluster = encrypting(&directory, &["--client-listen", "{sessions}"]).started();
+    let cluster = encrypting(&directory, &["--client-listen", "{host}:{client}"]).started();
     let set = |options: &[&str]| output_of(cluster.session_client().args(options).args(["SET", "k", "v"]));
     assert_eq!(set(&["--tls-ca", &directory.path("ca.pem")]), Ok("OK".to_owned()));
     assert_refused(cluster.session_client().args(["--deadline", "1", "SET", "k", "v"]), "it demands TLS");

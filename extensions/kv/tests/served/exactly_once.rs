@@ -5,9 +5,12 @@ use std::process::Stdio;
 use std::thread::sleep;
 use std::time::Duration;
 
-use crate::processes::{Cluster, assert_refused, output_of, wait_for};
+use tests::process::output_of;
+use tests::wait::eventually_blocking;
 
-pub(crate) const SESSIONS: [&str; 2] = ["--client-listen", "{sessions}"];
+use crate::processes::{Cluster, assert_refused};
+
+pub(crate) const SESSIONS: [&str; 2] = ["--client-listen", "{host}:{client}"];
 
 /// Runs `kv client` with a single command. Returns its output or its error.
 pub(crate) fn client(cluster: &Cluster, words: &[&str]) -> Result<String, String> {
@@ -68,7 +71,7 @@ fn keys_with_undecided_expiry_omits_expired_key() {
     for words in [&["SET", "stays", "v"][..], &["SET", "expires", "v", "PX", "1"]] {
         assert_eq!(client(&cluster, words).as_deref().map(str::trim), Ok("OK"));
     }
-    wait_for("the key to expire", || {
+    eventually_blocking("the key to expire", || {
         (client(&cluster, &["KEYS", "*"]).ok()?.trim() == "stays").then_some(())
     });
 }

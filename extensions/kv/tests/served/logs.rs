@@ -1,39 +1,38 @@
 //! The log of a member: its formats, its default content, and the escaping of names.
 
-use std::fs::{self, File};
-use std::process::{Command, Stdio};
+use std::fs;
+use std::process::Command;
 
 use serde_json::Value;
-use tests::process::Process;
+use tests::process::output_of;
 use tests::programs;
+use tests::wait::eventually_blocking;
 
 use crate::files::Files;
-use crate::processes::{Cluster, MEMBERS, output_of, wait_for};
+use crate::processes::{Cluster, MEMBERS};
 use crate::selected;
 
-/// Runs 3 members, whose logs go to files, until each has logged its role. Returns the paths of the logs.
+/// Runs 3 members until each has logged its role. Writes their logs to files, and returns the paths.
 fn logs_of(files: &Files, configure: impl Fn(u64, &mut Command) -> &mut Command) -> [String; 3] {
-    let cluster = Cluster::unstarted(&[]);
-    let paths = MEMBERS.map(|id| files.path(&format!("node-{id}.log")));
-    let start = |(id, path): (u64, &String)| {
+    let mut cluster = Cluster::unstarted(&[]);
+    for id in MEMBERS {
         let mut command = cluster.command(id);
-        command.env_remove("RUST_LOG").stdout(Stdio::null()).stderr(File::create(path).unwrap());
-        Process::start(configure(id, &mut command))
-    };
-    let members: Vec<Process> = MEMBERS.into_iter().zip(&paths).map(start).collect();
+        cluster.launch(id, configure(id, command.env_remove("RUST_LOG")));
+    }
     let roles: &[&str] = if selected::capabilities().leader {
         &["became leader", "follows leader"]
     } else {
         &["became a member"]
     };
-    for path in &paths {
-        let has_role = |log: &String| roles.iter().any(|role| log.contains(role));
-        wait_for("a line about the role", || fs::read_to_string(path).ok().filter(has_role));
+    for id in MEMBERS {
+        eventually_blocking("a line about the role", || {
+            roles.iter().any(|role| cluster.log(id).contains(role))
+        });
     }
-    for member in members {
-        assert!(member.end_by("-TERM"));
-    }
-    paths
+    MEMBERS.map(|id| {
+        cluster.terminate(id);
+        files.write(&format!("node-{id}.log"), cluster.log(id))
+    })
 }
 
 /// A name that would forge a log line, and clear a terminal.

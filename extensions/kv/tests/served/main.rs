@@ -4,6 +4,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
+mod admin;
 mod backups;
 mod client_behaviour;
 mod clients;
@@ -17,17 +18,18 @@ mod disk_health;
 mod encryption;
 mod exactly_once;
 mod files;
-mod load;
+mod health;
 mod logs;
-mod lost_quorum;
 mod monitoring;
 mod named_engines;
+#[cfg(target_os = "linux")]
+mod network_faults;
 mod passwords;
 mod processes;
 mod read_levels;
+mod recovery;
 mod refusals;
 mod repairs;
-mod replacement;
 mod rotation;
 mod selected;
 mod status_page;
@@ -35,5 +37,3 @@ mod stopped;
 mod three_nodes;
 mod transactions;
 mod values;
-#[cfg(all(feature = "tls", target_os = "linux"))]
-mod walk;

@@ -5,16 +5,17 @@ use std::fs;
 use std::io::{self, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use serde_json::{Value, json};
+use tests::http;
 use tests::ports::free_ports;
-use tests::process::Process;
+use tests::process::{Process, is_installed, output_of};
+use tests::wait::eventually_blocking;
 
 use crate::files::Files;
-use crate::processes::{Cluster, MEMBERS, TIMEOUT, output_of, wait_for};
+use crate::processes::{Cluster, MEMBERS, TIMEOUT};
 use crate::selected;
-use crate::status_page::get_at;
 
 const PASSWORD: &str = "sesame";
 
@@ -23,19 +24,10 @@ fn shipped(name: &str) -> PathBuf {
     tests::root().join("extensions/status-page/monitoring").join(name)
 }
 
-/// Returns whether `program` is installed. Otherwise prints that `test` is skipped.
-fn is_installed(program: &str, test: &str) -> bool {
-    let is_installed = Command::new(program).arg("--version").output().is_ok();
-    if !is_installed {
-        println!("skipped: {test}: no {program} is installed");
-    }
-    is_installed
-}
-
 /// Starts members with a status page, a password and, if the build has TLS, certificates. Writes and reads through member 1.
 fn start_cluster() -> (Cluster, Files) {
     let files = Files::new();
-    let mut cluster = Cluster::unstarted(&["--http", "{sessions}", "--requirepass", "clients"]);
+    let mut cluster = Cluster::unstarted(&["--http", "{host}:{page}", "--requirepass", "clients"]);
     cluster.add_options(&["--http-password-file", &files.write("page", PASSWORD)]);
     #[cfg(feature = "tls")]
     let files = files.with_new_certificates();
@@ -58,9 +50,8 @@ fn is_unavailable(text: &str) -> bool {
 }
 
 fn scrape(cluster: &Cluster, id: u64) -> String {
-    let reply =
-        get_at(cluster.session_port(id), "/metrics", &format!("Authorization: Bearer {PASSWORD}\r\n"));
-    reply.expect("a response arrives").split_once("\r\n\r\n").expect("the response has a body").1.to_owned()
+    let response = http::get_with_token(&cluster.address(id, "page"), "/metrics", PASSWORD).unwrap();
+    http::status_and_body(&response).1.to_owned()
 }
 
 /// Returns the cells of each table row under the heading `section` of `docs/monitoring.md` that starts with code.
@@ -76,7 +67,7 @@ fn scrape_has_exactly_the_documented_metrics() {
     let (cluster, files) = start_cluster();
     let rows = documented("Metrics").into_iter().filter(|row| !is_unavailable(&row[0]));
     let expected: BTreeSet<String> = rows.map(|row| format!("{} {}", row[0], row[1])).collect();
-    let text = wait_for("a scrape of the leader", || {
+    let text = eventually_blocking("a scrape of the leader", || {
         Some(scrape(&cluster, cluster.leader()))
             .filter(|text| !selected::capabilities().leader || text.contains("quorate_peer_matched_index"))
     });
@@ -106,8 +97,8 @@ fn counters_without_an_exporter_count_requests() {
         assert_eq!(cluster.query(1, &["GET", "k"]), Ok("v".to_owned()));
     }
     assert_eq!(counts()[0], before[0] + 5);
-    wait_for("each counter to rise", || {
-        counts().iter().zip(before).all(|(now, then)| *now > then).then_some(())
+    eventually_blocking("each counter to rise", || {
+        counts().iter().zip(before).all(|(now, then)| *now > then)
     });
 }
 
@@ -133,7 +124,7 @@ struct Prometheus {
 
 impl Prometheus {
     fn start(cluster: &Cluster, files: &Files) -> Self {
-        let targets = MEMBERS.map(|id| format!("127.0.0.1:{}", cluster.session_port(id)));
+        let targets = MEMBERS.map(|id| cluster.address(id, "page"));
         // A scrape cannot outlast its interval, and takes up to 2 seconds while a member does not respond.
         let config = json!({
             "global": { "scrape_interval": "3s", "evaluation_interval": "1s" },
@@ -150,7 +141,7 @@ impl Prometheus {
         command.args(["--config.file", &files.write("prometheus.yml", config.to_string())]);
         command.args(["--storage.tsdb.path", &files.path("prometheus")]);
         command.args(["--web.listen-address", &format!("127.0.0.1:{port}"), "--log.level", "error"]);
-        Self { _process: Process::start(command.stdout(Stdio::null())), port }
+        Self { _process: Process::start(&mut command), port }
     }
 
     /// Returns the field `data` of a response of the HTTP API, or `None` while Prometheus starts. Panics if the request is invalid.
@@ -168,7 +159,9 @@ impl Prometheus {
     /// Waits until `query` returns a series.
     fn wait_for_series(&self, query: &str) {
         let encoded = query.bytes().fold(String::new(), |all, byte| format!("{all}%{byte:02x}"));
-        wait_for(query, || self.get(&format!("query?query={encoded}"))?["result"].get(0).map(drop));
+        eventually_blocking(query, || {
+            self.get(&format!("query?query={encoded}"))?["result"].get(0).map(drop)
+        });
     }
 }
 
@@ -205,7 +198,7 @@ fn alerts_and_dashboard_work_on_a_real_prometheus() {
     let is_quiet = "count(quorate_failures_tolerated == 1) == 3 unless on () \
                     ALERTS{alertname=~\"Quorate(No.*|Member.*|Error)\"}";
     prometheus.wait_for_series(is_quiet);
-    let rules = wait_for("the rules", || prometheus.get("rules"));
+    let rules = eventually_blocking("the rules", || prometheus.get("rules"));
     let queries = fields(&rules, "query");
     assert_eq!(queries.len(), documented("Alerts").len());
     let series = queries.into_iter().flat_map(selectors);
@@ -214,7 +207,7 @@ fn alerts_and_dashboard_work_on_a_real_prometheus() {
     cluster.kill(3);
     let mut command = cluster.command(3);
     command.args(["--secret-file", &files.write("other", "fedcba9876543210")]);
-    let cut_off = Process::start(command.stdout(Stdio::null()));
+    let cut_off = Process::start(&mut command);
     prometheus.wait_for_series("ALERTS{alertname=\"QuorateMemberCutOff\",node=\"3\"}");
     prometheus.wait_for_series("ALERTS{alertname=\"QuorateNoFailureTolerated\"}");
 
@@ -235,6 +228,6 @@ fn alerts_and_dashboard_work_on_a_real_prometheus() {
     cluster.kill(3);
     prometheus.wait_for_series("ALERTS{alertname=\"QuorateNoQuorum\"}");
     prometheus.wait_for_series("count(ALERTS{alertname=\"QuorateMemberDown\"}) == 2");
-    let rules = wait_for("the rules", || prometheus.get("rules"));
+    let rules = eventually_blocking("the rules", || prometheus.get("rules"));
     assert!(fields(&rules, "health").iter().all(|health| *health == "ok"), "{rules}");
 }

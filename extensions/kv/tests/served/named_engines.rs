@@ -3,23 +3,20 @@
 use std::process::Command;
 
 use quorate::engine::Engine;
-use tempfile::TempDir;
+use tests::process::Process;
+use tests::process_cluster::ProcessCluster;
 
-use crate::processes::{first_line_of, kv};
-use tests::ports::free_ports;
+use crate::processes::KV;
 
 /// Returns the command that starts a single-member cluster with `engine`.
-fn single_member(engine: &str, directory: &TempDir) -> Command {
-    let [client, peers] = free_ports().map(|port: u16| format!("127.0.0.1:{port}"));
-    let mut command = kv();
-    command.args(["node", "--engine", engine, "--id", "1", "--listen", &client, "--peer-listen", &peers]);
-    command.args(["--peer", &format!("1={peers}")]).arg("--data").arg(directory.path());
-    command
+fn single_member(engine: &str, cluster: &ProcessCluster) -> Command {
+    let arguments = "node --id 1 --data {data} --listen {host}:{redis} --peer-listen {host}:{peer} --peer 1={host}:{peer}";
+    cluster.command_for(1, KV, &format!("{arguments} --engine {engine}"))
 }
 
 fn engine_option_selects_engine<E: Engine>() {
-    let directory = TempDir::new().expect("a temporary directory");
-    let (_process, output) = first_line_of(&mut single_member(E::NAME.0, &directory));
+    let cluster = ProcessCluster::default();
+    let output = Process::start(&mut single_member(E::NAME.0, &cluster)).first_line();
     assert!(output.contains(&format!("(engine {}, ", E::NAME)), "{output}");
 }
 
@@ -28,9 +25,9 @@ tests::on_every_engine!(tests::each: engine_option_selects_engine);
 #[cfg(feature = "paxos")]
 #[test]
 fn lease_option_with_leaderless_engine_prevents_start() {
-    let directory = TempDir::new().expect("a temporary directory");
+    let cluster = ProcessCluster::default();
     let exit =
-        crate::processes::run_to_end(single_member("paxos", &directory).args(["--lease-drift-ppm", "1000"]));
+        tests::process::run_to_end(single_member("paxos", &cluster).args(["--lease-drift-ppm", "1000"]));
     let output = String::from_utf8_lossy(&exit.stderr).into_owned();
     assert!(!exit.status.success() && output.contains("is for engines with a leader"), "{output}");
 }

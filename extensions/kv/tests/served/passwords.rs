@@ -2,20 +2,17 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::process::Stdio;
 
 use quorate::admin::AdminClient;
 use quorate::client::Secret;
 use redis::RedisResult;
+use tests::process::output_of;
 
 use crate::console::wait_for_log_line;
 use crate::differential::encode;
 use crate::files::Files;
-use crate::processes::{
-    Cluster, assert_refused, command, connect, kill_and_read_stderr, output_of, wait_for,
-};
+use crate::processes::{Cluster, assert_refused, command, connect};
 use tests::ports::free_ports;
-use tests::process::Process;
 
 #[test]
 fn passwords_and_secrets_grant_only_their_permissions() {
@@ -29,7 +26,7 @@ fn passwords_and_secrets_grant_only_their_permissions() {
         "--adminpass-file",
         &password,
         "--client-listen",
-        "{sessions}",
+        "{host}:{client}",
         "--client-secret-file",
         &service,
         "--client-admin-secret-file",
@@ -37,7 +34,7 @@ fn passwords_and_secrets_grant_only_their_permissions() {
     ]);
     cluster.set(1, "k", "v");
     let members = |user: &str| -> RedisResult<String> {
-        let address = format!("{user}127.0.0.1:{}", cluster.client_port(1));
+        let address = format!("{user}127.0.0.1:{}", cluster.port(1, "redis"));
         command(&["ADMIN", "MEMBERS"]).query(&mut connect(&address)?)
     };
     let code = |user| members(user).expect_err("the request is denied").code().map(str::to_owned);
@@ -67,7 +64,7 @@ fn passwords_and_secrets_grant_only_their_permissions() {
     assert_refused(cluster.session_client().args(["--deadline", "1", "GET", "k"]), "secret");
     let snapshot = |secret: &str| {
         let secret = Secret::from_file(secret).expect("the secret is valid");
-        let member = format!("127.0.0.1:{}", cluster.session_port(1));
+        let member = cluster.address(1, "client");
         let admin = AdminClient::remote("kv", [member], Some(secret));
         tokio::runtime::Runtime::new().expect("a runtime").block_on(admin.take_snapshot())
     };
@@ -78,12 +75,8 @@ fn passwords_and_secrets_grant_only_their_permissions() {
 fn open_port_causes_warning_or_prevents_start() {
     let cluster = Cluster::unstarted(&[]);
     let output = |options: &[&str]| {
-        let address = format!("0.0.0.0:{}", cluster.client_port(1));
-        let mut member = cluster.command(1);
-        member.args(["--listen", &address]).args(options).stdout(Stdio::null()).stderr(Stdio::piped());
-        let member = Process::start(&mut member);
-        wait_for("the member to serve", || TcpStream::connect(("127.0.0.1", cluster.client_port(1))).ok());
-        kill_and_read_stderr(member)
+        let address = format!("0.0.0.0:{}", cluster.port(1, "redis"));
+        cluster.start_substitute(1, cluster.command(1).args(["--listen", &address]).args(options)).log()
     };
     let open = output(&[]);
     assert_eq!(open.matches("can change all data: set --requirepass-file, or").count(), 1, "{open}");
@@ -104,7 +97,7 @@ fn open_port_causes_warning_or_prevents_start() {
 #[test]
 fn failed_authentication_is_counted_and_logged() {
     let cluster = Cluster::unstarted(&["--requirepass", "sesame"]);
-    let address = format!("127.0.0.1:{}", cluster.client_port(1));
+    let address = cluster.address(1, "redis");
     let guess = || {
         for _ in 0..2 {
             connect(&format!(":guess@{address}")).map(drop).expect_err("the input is rejected");
@@ -128,7 +121,7 @@ fn failed_authentication_is_counted_and_logged() {
 fn idle_unauthenticated_connections_are_evicted_for_clients() {
     let mut cluster = Cluster::unstarted(&["--requirepass", "sesame", "--connections-max", "5"]);
     cluster.start_member(1); // PING needs no quorum
-    let address = format!("127.0.0.1:{}", cluster.client_port(1));
+    let address = cluster.address(1, "redis");
     let open_idle_connections =
         || [(); 5].map(|()| TcpStream::connect(&address).expect("the member accepts connections"));
     let mut before = open_idle_connections();

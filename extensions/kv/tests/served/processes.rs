@@ -1,24 +1,24 @@
-//! [`Cluster`]: 3 `kv node` processes on this machine, and helpers that run kv.
+//! [`Cluster`]: the command lines and the clients of `kv node` processes.
 
 use std::collections::HashMap;
-use std::io::{self, BufRead, BufReader};
-use std::path::PathBuf;
-use std::process::{Command, Output, Stdio};
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::ops::{Deref, DerefMut};
+use std::process::Command;
+use std::time::Duration;
 
 use quorate::engine::{DefaultEngine, Engine};
 use redis::{Client, Connection, RedisResult};
-use tempfile::TempDir;
-
-use tests::ports::free_ports;
-use tests::process::Process;
+use tests::process::{Process, output_of};
+use tests::process_cluster::ProcessCluster;
+use tests::wait::eventually_blocking;
 
 use crate::selected;
 
+/// The binary under test.
+pub(crate) const KV: &str = env!("CARGO_BIN_EXE_quorate-kv");
+
 /// Returns a command for the binary under test.
 pub(crate) fn kv() -> Command {
-    Command::new(env!("CARGO_BIN_EXE_quorate-kv"))
+    Command::new(KV)
 }
 
 /// Returns the option that selects the engine of this test. kv needs no option for its default engine.
@@ -29,19 +29,27 @@ pub(crate) fn engine_option() -> Vec<&'static str> {
 
 /// The IDs of the initial members.
 pub(crate) const MEMBERS: [u64; 3] = [1, 2, 3];
-/// Timeout of steps whose duration is not under test. Generous, because the machine may be busy.
+/// Timeout of sockets. Generous, because the machine may be busy.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A cluster in which each member is a process with its own data directory.
+/// Members with the ports "redis" and "peer". Options may add the ports "client" and "page".
 pub(crate) struct Cluster {
-    /// The running members. Declared first, so that the processes are killed before their directories are deleted.
-    members: HashMap<u64, Process>,
-    directory: TempDir,
-    /// The Redis ports, including those of 3 members that may be added later.
-    client_ports: [u16; 6],
-    peer_ports: [u16; 6],
-    session_ports: [u16; 6],
+    processes: ProcessCluster,
     options: Vec<String>,
+}
+
+impl Deref for Cluster {
+    type Target = ProcessCluster;
+
+    fn deref(&self) -> &ProcessCluster {
+        &self.processes
+    }
+}
+
+impl DerefMut for Cluster {
+    fn deref_mut(&mut self) -> &mut ProcessCluster {
+        &mut self.processes
+    }
 }
 
 impl Cluster {
@@ -50,23 +58,19 @@ impl Cluster {
         Self::start_with(&[])
     }
 
-    /// Starts 3 members with additional `options`, and waits for a leader. In the options, `{id}` stands for the member's ID and
-    /// `{sessions}` for the address of its [`session_port`](Self::session_port).
+    /// Starts 3 members with additional `options`, and waits for a leader. The options may have
+    /// [placeholders](ProcessCluster::expand).
     pub(crate) fn start_with(options: &[&str]) -> Self {
         Self::unstarted(options).started()
     }
 
     /// Returns a cluster whose members have not been started.
     pub(crate) fn unstarted(options: &[&str]) -> Self {
-        let [client_ports, peer_ports, session_ports] = [free_ports(), free_ports(), free_ports()];
-        Self {
-            directory: TempDir::new().expect("a temporary directory"),
-            client_ports,
-            peer_ports,
-            session_ports,
-            options: options.iter().map(|&option| option.to_owned()).collect(),
-            members: HashMap::new(),
-        }
+        Self::unstarted_on(ProcessCluster::default(), options)
+    }
+
+    pub(crate) fn unstarted_on(processes: ProcessCluster, options: &[&str]) -> Self {
+        Self { processes, options: options.iter().map(|&option| option.to_owned()).collect() }
     }
 
     /// Starts all 3 members, and waits for a leader.
@@ -75,8 +79,8 @@ impl Cluster {
         self.leader();
         // A member that has not finished bootstrapping when another member is killed would wait for that member.
         for id in MEMBERS {
-            wait_for("each member to serve reads", || {
-                self.query::<Option<String>>(id, &["GET", "nothing"]).ok()
+            eventually_blocking("each member to serve reads", || {
+                self.query::<Option<String>>(id, &["GET", "nothing"])
             });
         }
         println!("engine {}", selected::name());
@@ -96,21 +100,15 @@ impl Cluster {
     }
 
     fn start_as(&mut self, id: u64, mut command: Command) {
-        let (process, line) = first_line_of(&mut command);
+        let line = self.launch(id, &mut command).first_line();
         assert!(line.starts_with(&format!("node {id} of cluster kv")), "node {id} printed {line:?}");
-        self.members.insert(id, process);
     }
 
-    /// Starts `command` in place of member `id`, with standard error piped, and waits until it serves clients.
-    pub(crate) fn start_piped(&self, id: u64, command: &mut Command) -> Process {
-        let process = Process::start(command.stdout(Stdio::null()).stderr(Stdio::piped()));
-        wait_for("the member to serve", || self.connect(id).ok());
+    /// Starts `command` in place of member `id`, and waits until it serves clients. The caller owns the process.
+    pub(crate) fn start_substitute(&self, id: u64, command: &mut Command) -> Process {
+        let process = Process::start(command);
+        eventually_blocking("the member to serve", || self.connect(id));
         process
-    }
-
-    /// Returns the port that `{sessions}` stands for. Most tests use it for `--client-listen`.
-    pub(crate) fn session_port(&self, id: u64) -> u16 {
-        self.session_ports[id as usize - 1]
     }
 
     /// Returns the command that starts member `id`.
@@ -118,40 +116,24 @@ impl Cluster {
         self.command_as("node", id, &MEMBERS)
     }
 
-    fn command_as(&self, subcommand: &str, id: u64, members: &[u64]) -> Command {
-        let at = |port: u16| format!("127.0.0.1:{port}");
-        let mut command = kv();
-        command.args([subcommand, "--engine", selected::name().0, "--id", &id.to_string()]);
-        command.arg("--data").arg(self.data(id));
-        command.args(["--listen", &at(self.client_port(id)), "--peer-listen", &at(self.peer_port(id))]);
-        let peer = |peer: &u64| format!("{peer}={}", at(self.peer_port(*peer)));
-        let peers: Vec<String> = members.iter().map(peer).collect();
+    /// Returns the command that starts member `id` with this list of members.
+    pub(crate) fn command_as(&self, subcommand: &str, id: u64, members: &[u64]) -> Command {
+        let mut command = self.command_without_members(subcommand, id);
+        command.args(["--id", &id.to_string()]);
+        let list = self.address_list(members.iter().copied(), "peer");
         // Covers both equivalent forms of `--peer`: a list, and a repeated option.
-        let peers = if id == 2 { vec![peers.join(",")] } else { peers };
-        command.args(peers.iter().flat_map(|peer| ["--peer", peer]));
-        let (id_text, sessions) = (id.to_string(), at(self.session_ports[id as usize - 1]));
-        let option = |option: &String| option.replace("{id}", &id_text).replace("{sessions}", &sessions);
-        command.args(self.options.iter().map(option));
+        let peers = if id == 2 { vec![&*list] } else { list.split(',').collect() };
+        command.args(peers.into_iter().flat_map(|peer| ["--peer", peer]));
         command
     }
 
-    /// Sends a signal to a member. `signal` is an argument of `kill`, such as `-STOP`.
-    pub(crate) fn signal(&self, id: u64, signal: &str) {
-        self.members[&id].signal(signal);
-    }
-
-    /// Returns the process ID of a running member.
-    pub(crate) fn pid(&self, id: u64) -> u32 {
-        self.members[&id].0.id()
-    }
-
-    /// Returns the data directory of a member.
-    pub(crate) fn data(&self, id: u64) -> PathBuf {
-        self.directory.path().join(format!("node-{id}"))
-    }
-
-    pub(crate) fn client_port(&self, id: u64) -> u16 {
-        self.client_ports[id as usize - 1]
+    /// Returns the command for the directory, the ports and the options of machine `id`.
+    pub(crate) fn command_without_members(&self, subcommand: &str, id: u64) -> Command {
+        let mut command = self.command_for(id, KV, subcommand);
+        let own = ["--data", "{data}", "--listen", "{host}:{redis}", "--peer-listen", "{host}:{peer}"];
+        let options = own.into_iter().chain(self.options.iter().map(String::as_str));
+        command.args(["--engine", selected::name().0]).args(options.map(|option| self.expand(id, option)));
+        command
     }
 
     /// Runs `kv admin` against a member. Returns its output or its error.
@@ -162,46 +144,23 @@ impl Cluster {
     /// Returns the `kv admin` command for a member.
     pub(crate) fn admin_client(&self, via: u64) -> Command {
         let mut command = kv();
-        command.args(["admin", "--endpoint", &format!("127.0.0.1:{}", self.client_port(via))]);
+        command.args(["admin", "--endpoint", &self.address(via, "redis")]);
         command
     }
 
     /// Adds the joining node `id` through the member `via`, and promotes it to voter.
     pub(crate) fn add_voter(&self, via: u64, id: u64) {
-        let address = format!("127.0.0.1:{}", self.peer_port(id));
+        let address = self.address(id, "peer");
         for words in [&["add", &id.to_string(), &address][..], &["promote", &id.to_string()]] {
             self.admin(via, words).unwrap_or_else(|error| panic!("{words:?}: {error}"));
         }
     }
 
-    /// Returns the `kv client` command for the initial members, which need `--client-listen {sessions}`.
+    /// Returns the `kv client` command for the initial members, which need `--client-listen {host}:{client}`.
     pub(crate) fn session_client(&self) -> Command {
-        let server = |id: u64| format!("{id}=127.0.0.1:{}", self.session_ports[id as usize - 1]);
         let mut command = kv();
-        command.args(["client", "--servers", &MEMBERS.map(server).join(",")]);
+        command.args(["client", "--servers", &self.address_list(MEMBERS, "client")]);
         command
-    }
-
-    /// Gives a member the peer port of member 6, from its next start on.
-    pub(crate) fn relocate(&mut self, id: u64) {
-        self.peer_ports.swap(id as usize - 1, 5);
-    }
-
-    pub(crate) fn peer_port(&self, id: u64) -> u16 {
-        self.peer_ports[id as usize - 1]
-    }
-
-    /// Kills a member with SIGKILL.
-    pub(crate) fn kill(&mut self, id: u64) {
-        self.members.remove(&id).expect("the member runs");
-    }
-
-    /// Kills all members, as nearly simultaneously as possible.
-    pub(crate) fn kill_all(&mut self) {
-        for process in self.members.values_mut() {
-            process.0.kill().expect("a child process can be killed");
-        }
-        self.members.clear();
     }
 
     /// Adds options for every later start of a member.
@@ -209,16 +168,15 @@ impl Cluster {
         self.options.extend(options.iter().map(|&option| option.to_owned()));
     }
 
-    /// Stops a member with SIGTERM, and asserts that it exits successfully.
-    pub(crate) fn terminate(&mut self, id: u64) {
-        assert!(self.members.remove(&id).expect("the member runs").end_by("-TERM"));
+    /// Returns the value of `--requirepass`.
+    pub(crate) fn password(&self) -> Option<&String> {
+        self.options.iter().skip_while(|option| *option != "--requirepass").nth(1)
     }
 
     /// Connects to a member, with the password of `--requirepass` if that option is set.
     pub(crate) fn connect(&self, id: u64) -> RedisResult<Connection> {
-        let password = self.options.iter().skip_while(|option| *option != "--requirepass").nth(1);
-        let user = password.map(|password| format!(":{password}@")).unwrap_or_default();
-        connect(&format!("{user}127.0.0.1:{}", self.client_port(id)))
+        let user = self.password().map(|password| format!(":{password}@")).unwrap_or_default();
+        connect(&format!("{user}{}", self.address(id, "redis")))
     }
 
     /// Sends a command on a new connection.
@@ -243,8 +201,8 @@ impl Cluster {
     /// Waits for a leader among the running members, and returns its ID. With a leaderless engine, returns any member.
     pub(crate) fn leader(&self) -> u64 {
         let wanted_role = if selected::capabilities().leader { "leader" } else { "peer" };
-        let leads = || self.members.keys().copied().find(|id| self.info(*id, "quorate_role") == wanted_role);
-        let leader = wait_for("a leader", leads);
+        let leads = || self.running().into_iter().find(|id| self.info(*id, "quorate_role") == wanted_role);
+        let leader = eventually_blocking("a leader", leads);
         assert_eq!(self.info(leader, "engine"), selected::name().0);
         leader
     }
@@ -254,7 +212,7 @@ impl Cluster {
     /// With a leaderless engine, a read may complete a write whose proposer has died. So the contents are compared only if the applied index
     /// was the same before and after the reads.
     pub(crate) fn assert_converged(&self) {
-        let contents = wait_for("all members to have the same applied index", || {
+        let contents = eventually_blocking("all members to have the same applied index", || {
             let position = self.common_applied_index()?;
             let contents = MEMBERS.map(|id| self.contents(id));
             (self.common_applied_index()? == position).then_some(contents)
@@ -298,62 +256,12 @@ pub(crate) fn command(words: &[&str]) -> redis::Cmd {
     command
 }
 
-/// Runs a command that must exit within [`TIMEOUT`], and returns its output.
-pub(crate) fn run_to_end(command: &mut Command) -> Output {
-    let mut process = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("kv starts");
-    let deadline = Instant::now() + TIMEOUT;
-    while process.try_wait().expect("a child process can be waited for").is_none() {
-        if Instant::now() > deadline {
-            process.kill().expect("a child process can be killed");
-            panic!("the command did not exit: {:?}", process.wait_with_output());
-        }
-        sleep(Duration::from_millis(10));
-    }
-    process.wait_with_output().expect("the output can be read")
-}
-
-/// Runs a command to completion. Returns its standard output on success, and its standard error on failure.
-pub(crate) fn output_of(command: &mut Command) -> Result<String, String> {
-    let output = run_to_end(command);
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim_end().to_owned();
-    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
-}
-
 /// Runs a client with a short deadline until its error contains `cause`. The client must fail each time.
 ///
 /// On a busy machine, the deadline may pass before the client has received the cause from a member.
 pub(crate) fn assert_refused(client: &mut Command, cause: &str) {
-    wait_for(cause, || {
+    eventually_blocking(cause, || {
         let error = output_of(client).expect_err("the client is refused");
-        println!("{error}");
-        error.contains(cause).then_some(())
+        if error.contains(cause) { Ok(()) } else { Err(error) }
     });
-}
-
-/// Starts a program, and waits for the first line of its output.
-pub(crate) fn first_line_of(command: &mut Command) -> (Process, String) {
-    let mut process = Process::start(command.stdout(Stdio::piped()));
-    let mut output = BufReader::new(process.0.stdout.take().expect("stdout is piped"));
-    let mut line = String::new();
-    output.read_line(&mut line).expect("the output can be read");
-    (process, line)
-}
-
-/// Retries `attempt` until it returns a value. Panics after [`TIMEOUT`].
-pub(crate) fn wait_for<A>(what: &str, mut attempt: impl FnMut() -> Option<A>) -> A {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        if let Some(found) = attempt() {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "timed out waiting for {what}");
-        sleep(Duration::from_millis(20));
-    }
-}
-
-/// Kills a process, and returns its standard error.
-pub(crate) fn kill_and_read_stderr(mut process: Process) -> String {
-    let errors = process.0.stderr.take().expect("stderr is piped");
-    drop(process);
-    io::read_to_string(errors).expect("stderr can be read")
 }

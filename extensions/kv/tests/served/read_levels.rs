@@ -1,8 +1,9 @@
 //! The read levels of a connection, with and without a quorum.
 
 use redis::{Connection, RedisResult};
+use tests::wait::eventually_blocking;
 
-use crate::processes::{Cluster, MEMBERS, command, wait_for};
+use crate::processes::{Cluster, MEMBERS, command};
 use crate::selected;
 use tests::engines::Needs;
 
@@ -46,9 +47,9 @@ fn lease_read_with_paused_followers_succeeds() {
         assert_eq!(send(&mut connection, line), Ok("OK".to_owned()));
     }
     let others = MEMBERS.into_iter().filter(|id| *id != leader);
-    others.clone().for_each(|id| cluster.signal(id, "-STOP"));
+    others.clone().for_each(|id| cluster.process(id).signal("-STOP"));
     let seen: RedisResult<String> = send(&mut connection, "GET k");
-    others.for_each(|id| cluster.signal(id, "-CONT"));
+    others.for_each(|id| cluster.process(id).signal("-CONT"));
     assert_eq!(seen, Ok("v".to_owned()));
 }
 
@@ -67,7 +68,7 @@ fn member_without_quorum_serves_only_local_read_levels() {
     assert_reply("GET k", "v");
     assert_reply("READONLY", "OK");
     // The local state may be served for at most 1 second.
-    wait_for("the local state to be too stale", || {
+    eventually_blocking("the local state to be too stale", || {
         let seen: RedisResult<String> = send(&mut connection, "GET k");
         match seen {
             Ok(value) => {

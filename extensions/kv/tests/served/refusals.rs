@@ -4,8 +4,10 @@ use std::thread::scope;
 
 use crate::credentials::assert_peer_rejected;
 use crate::exactly_once::{SESSIONS, client};
-use crate::processes::{Cluster, kill_and_read_stderr, output_of, wait_for};
+use crate::processes::Cluster;
 use tests::ports::free_ports;
+use tests::process::output_of;
+use tests::wait::eventually_blocking;
 
 /// Asserts that `command` fails with an error about a node, and returns the error.
 fn refused(command: &mut std::process::Command) -> String {
@@ -50,7 +52,7 @@ fn log_of_other_cluster_prevents_start() {
 fn bootstrap_incomplete_errors_name_missing_member() {
     let mut cluster = Cluster::unstarted(&SESSIONS);
     [1, 2].into_iter().for_each(|id| cluster.start_member(id));
-    let missing = format!("node 3 at 127.0.0.1:{}", cluster.peer_port(3));
+    let missing = format!("node 3 at 127.0.0.1:{}", cluster.port(3, "peer"));
     let names_member = |output: &str| output.contains("not bootstrapped yet") && output.contains(&missing);
     // Runs the requests concurrently, because each request waits for its deadline.
     scope(|threads| {
@@ -68,7 +70,8 @@ fn bootstrap_incomplete_errors_name_missing_member() {
     let status = cluster.admin(1, &["status"]).expect("STATUS needs no leader");
     assert!(names_member(&status), "{status}");
     cluster.start_member(3);
-    let served = wait_for("the 3 members to serve", || cluster.query::<String>(1, &["SET", "k", "v"]).ok());
+    let served =
+        eventually_blocking("the 3 members to serve", || cluster.query::<String>(1, &["SET", "k", "v"]));
     assert_eq!(served, "OK");
 }
 
@@ -91,9 +94,9 @@ fn peers_differing_from_log_warn_and_log_wins() {
     let [unused_port] = free_ports();
     let mut command = cluster.command(3);
     command.args(["--peer", &format!("4=127.0.0.1:{unused_port}")]);
-    let process = cluster.start_piped(3, &mut command);
+    let process = cluster.start_substitute(3, &mut command);
     assert_eq!(cluster.query(3, &["GET", "k"]), Ok("v".to_owned()), "the member still serves reads");
-    let output = kill_and_read_stderr(process);
+    let output = process.log();
     assert!(
         output.contains(
             "--peer names the members {1, 2, 3, 4}, but the log has {1, 2, 3}; the log takes precedence"
@@ -106,7 +109,7 @@ fn peers_differing_from_log_warn_and_log_wins() {
 fn listen_address_in_use_prevents_start() {
     let mut cluster = Cluster::start();
     cluster.kill(1);
-    let taken = format!("127.0.0.1:{}", cluster.client_port(2));
+    let taken = cluster.address(2, "redis");
     let output = refused(cluster.command(1).args(["--listen", &taken]));
     assert!(output.contains("is in use; stop the other process, or serve clients elsewhere"), "{output}");
 }

@@ -1,14 +1,16 @@
-//! `quorate log` repairs the directory of a stopped member, which then starts without any option.
+//! Repairs of a member's directory: by `quorate log` while the member is stopped, and by the member itself.
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use tests::engines::Needs;
+use tests::process::output_of;
 use tests::programs;
+use tests::wait::eventually_blocking;
 
-use crate::lost_quorum::copy_directory;
-use crate::processes::{Cluster, output_of, wait_for};
-use crate::replacement::flip_a_bit_of;
+use crate::processes::Cluster;
+use crate::recovery::copy_directory;
 use crate::selected;
 
 const VALUE: &str = "a value that is found in a file";
@@ -47,7 +49,7 @@ fn accept_moved_lets_member_start_on_copy() {
     assert!(log(&["accept-moved"], &data).unwrap().contains("is now the directory of node 1 of cluster kv"));
     cluster.start_member(1);
     cluster.kill(2);
-    wait_for("members 1 and 3 to commit", || cluster.query::<String>(1, &["SET", "l", "w"]).ok());
+    eventually_blocking("members 1 and 3 to commit", || cluster.query::<String>(1, &["SET", "l", "w"]));
     assert_eq!(cluster.query::<String>(1, &["GET", "k"]).unwrap(), "v");
 }
 
@@ -61,15 +63,15 @@ fn quarantine_lets_damaged_member_rejoin() {
     if !selected::capabilities().membership_change {
         return;
     }
-    wait_for("member 1 to catch up", || {
+    eventually_blocking("member 1 to catch up", || {
         cluster.query::<String>(1, &["GET", "k"]).ok().filter(|value| value == VALUE)
     });
-    wait_for("member 1 to vote", || {
+    eventually_blocking("member 1 to vote", || {
         let members = cluster.admin(2, &["members"]).ok()?;
         (!["coming", "leaving", "learner"].iter().any(|word| members.contains(word))).then_some(())
     });
     cluster.kill(2);
-    wait_for("members 1 and 3 to commit", || cluster.query::<String>(1, &["SET", "l", "w"]).ok());
+    eventually_blocking("members 1 and 3 to commit", || cluster.query::<String>(1, &["SET", "l", "w"]));
 }
 
 #[test]
@@ -89,8 +91,57 @@ fn truncate_after_confirmation_saves_data_before_damage() {
         .unwrap();
     cluster.add_options(&["--cluster", "kv-2"]);
     cluster.start_member(1);
-    let values = wait_for("the new cluster", || {
-        cluster.query::<[Option<String>; 2]>(1, &["MGET", "before", "k"]).ok()
+    let values = eventually_blocking("the new cluster", || {
+        cluster.query::<[Option<String>; 2]>(1, &["MGET", "before", "k"])
     });
     assert_eq!(values, [Some("intact".to_owned()), None]);
+}
+
+/// The member recovers without any action of an operator.
+#[test]
+fn member_with_damaged_log_rejoins_automatically() {
+    if !selected::can_take("repairs::member_with_damaged_log_rejoins_automatically", Needs::MembershipChange)
+    {
+        return;
+    }
+    let mut cluster = Cluster::start_with(&["--rejoin-if-damaged"]);
+    let leader = cluster.leader();
+    let (damaged, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    cluster.query::<String>(damaged, &["SET", "k", VALUE]).unwrap();
+    // Returns the store ID with which the member votes. `None` during a membership change, when a quorum may still exclude the member.
+    let disk = |cluster: &Cluster| {
+        let members = cluster.admin(leader, &["members"]).ok()?;
+        let change = ["coming", "leaving", "learner"].iter().any(|word| members.contains(word));
+        let line = members.lines().find(|line| line.starts_with(&format!("node {damaged}: voter")))?;
+        line.split_once("disk ").filter(|_| !change).map(|(_, disk)| disk.to_owned())
+    };
+    let before = eventually_blocking("the store IDs to be known", || disk(&cluster));
+    cluster.terminate(damaged);
+    flip_a_bit_of(VALUE, &cluster.data(damaged));
+    cluster.start_member(damaged);
+    eventually_blocking("the member to vote with a new store ID", || {
+        disk(&cluster).filter(|disk| *disk != before)
+    });
+    // With the third member down, a write needs the vote and the disk of the recovered member.
+    cluster.kill(other);
+    eventually_blocking("the 2 running members to commit", || {
+        cluster.query::<String>(leader, &["SET", "l", "w"])
+    });
+    assert_eq!(
+        cluster.query::<(String, String)>(damaged, &["MGET", "k", "l"]).unwrap(),
+        (VALUE.into(), "w".into())
+    );
+}
+
+fn flip_a_bit_of(value: &str, directory: &Path) {
+    for path in
+        fs::read_dir(directory).unwrap().map(|item| item.unwrap().path()).filter(|path| path.is_file())
+    {
+        let mut bytes = fs::read(&path).unwrap();
+        if let Some(at) = bytes.windows(value.len()).position(|window| window == value.as_bytes()) {
+            bytes[at] ^= 1;
+            return fs::write(&path, bytes).unwrap();
+        }
+    }
+    panic!("{value:?} is in no file");
 }

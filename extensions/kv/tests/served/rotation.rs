@@ -3,18 +3,18 @@
 #[cfg(feature = "tls")]
 mod certificates;
 
-use std::fs::{self, File};
 use std::process::Command;
 
 use redis::Connection;
-use tests::ports::free_ports;
-use tests::process::Process;
+use tests::http;
+use tests::process::output_of;
 use tests::programs;
+use tests::wait::eventually_blocking;
 
 use crate::files::Files;
-use crate::processes::{command, connect, kv, output_of, wait_for};
+use crate::health::OBSERVED;
+use crate::processes::{Cluster, MEMBERS, command, connect};
 use crate::selected;
-use crate::status_page::get_at;
 
 /// The options for secrets and passwords, each with the name of its file.
 const CREDENTIALS: [(&str, &str); 7] = [
@@ -32,111 +32,89 @@ fn secret(name: &str, age: &str) -> String {
     format!("the-{age}-secret-of-{name}")
 }
 
-fn address(port: u16) -> String {
-    format!("127.0.0.1:{port}")
-}
-
 /// Machines that find each other with `--seeds`. Each has all credentials, in files of its own.
 struct Machines {
-    /// Declared first, so that the processes are killed before their directories are deleted.
-    processes: [Option<Process>; 4],
+    cluster: Cluster,
     files: [Files; 4],
-    ports: [Ports; 4],
-    expected: usize,
-}
-
-#[derive(Clone, Copy)]
-struct Ports {
-    redis: u16,
-    peer: u16,
-    client: u16,
-    page: u16,
+    expected: u64,
 }
 
 impl Machines {
     /// Returns unstarted machines with the old secrets. The cluster bootstraps with `expected` machines.
-    fn new(expected: usize) -> Self {
-        let ports = [(); 4].map(|()| {
-            let [redis, peer, client, page] = free_ports();
-            Ports { redis, peer, client, page }
-        });
-        let machines =
-            Self { processes: Default::default(), files: [(); 4].map(|()| Files::new()), ports, expected };
+    fn new(expected: u64) -> Self {
+        let files = [(); 4].map(|()| Files::new());
+        let machines = Self { cluster: Cluster::unstarted(&OBSERVED), files, expected };
         (0..4).for_each(|at| machines.write_secrets(at, "old", None));
         machines
     }
 
-    fn write_secrets(&self, at: usize, current: &str, further: Option<&str>) {
+    fn files(&self, at: u64) -> &Files {
+        &self.files[at as usize]
+    }
+
+    fn write_secrets(&self, at: u64, current: &str, further: Option<&str>) {
         for (_, name) in CREDENTIALS {
             let further = further.map(|age| format!("accept: {}\n", secret(name, age))).unwrap_or_default();
-            self.files[at].write(name, format!("{}\n{further}", secret(name, current)));
+            self.files(at).write(name, format!("{}\n{further}", secret(name, current)));
         }
     }
 
     /// Starts or restarts a machine with additional `options`, in which `{dir}` stands for the machine's directory.
-    fn start(&mut self, at: usize, options: &[&str]) {
-        self.processes[at] = None;
-        let (files, ports) = (&self.files[at], self.ports[at]);
-        let seeds: Vec<_> = self.ports[..self.expected].iter().map(|ports| address(ports.peer)).collect();
-        let mut command = kv();
-        command.args(["node", "--engine", selected::name().0, "--data", &files.path("data")]);
-        command.args(["--seeds", &seeds.join(","), "--expect", &self.expected.to_string()]);
-        command.args(["--listen", &address(ports.redis), "--peer-listen", &address(ports.peer)]);
-        command.args(["--client-listen", &address(ports.client), "--http", &address(ports.page)]);
+    fn start(&mut self, at: u64, options: &[&str]) {
+        let files = self.files(at);
+        let seeds = self.cluster.addresses(0..self.expected, "peer");
+        let mut command = self.cluster.command_without_members("node", at);
+        command.args(["--seeds", &seeds, "--expect", &self.expected.to_string()]);
         command.args(CREDENTIALS.iter().flat_map(|(option, name)| [(*option).to_owned(), files.path(name)]));
         command.args(options.iter().map(|option| option.replace("{dir}/", &files.path(""))));
-        let log = File::options().create(true).append(true).open(files.path("log")).unwrap();
-        self.processes[at] = Some(Process::start(command.stdout(log.try_clone().unwrap()).stderr(log)));
+        self.cluster.launch(at, &mut command);
     }
 
-    fn log(&self, at: usize) -> String {
-        fs::read_to_string(self.files[at].path("log")).unwrap()
-    }
-
-    fn wait_for_log(&self, at: usize, words: &str) {
-        wait_for(words, || self.log(at).contains(words).then_some(()));
+    fn wait_for_log(&self, at: u64, words: &str) {
+        self.cluster.process(at).wait_for_log(words);
     }
 
     /// Sends SIGHUP, and waits until the last file has been reloaded.
-    fn reload(&self, at: usize) {
-        let reloads = || self.log(at).matches("--http-password-file was read again").count();
+    fn reload(&self, at: u64) {
+        let reloads =
+            || self.cluster.process(at).output().matches("--http-password-file was read again").count();
         let before = reloads();
-        self.processes[at].as_ref().unwrap().signal("-HUP");
-        wait_for("the reload", || (reloads() > before).then_some(()));
+        self.cluster.process(at).signal("-HUP");
+        eventually_blocking("the reload", || reloads() > before);
     }
 
-    fn log_in(&self, at: usize, user: &str, password: &str) -> Option<Connection> {
-        connect(&format!("{user}:{password}@{}", address(self.ports[at].redis))).ok()
+    fn log_in(&self, at: u64, user: &str, password: &str) -> Option<Connection> {
+        connect(&format!("{user}:{password}@{}", self.cluster.address(at, "redis"))).ok()
     }
 
     /// Waits until a new connection with the password of this `age` has written through a machine.
-    fn write(&self, at: usize, age: &str) {
-        wait_for("a write", || {
+    fn write(&self, at: u64, age: &str) {
+        eventually_blocking("a write", || {
             let mut connection = self.log_in(at, "", &secret("password", age))?;
             command(&["SET", "k", "v"]).query::<String>(&mut connection).ok()
         });
     }
 
-    fn page(&self, at: usize, path: &str, password: &str) -> String {
-        get_at(self.ports[at].page, path, &format!("Authorization: Bearer {password}\r\n")).unwrap()
+    fn page(&self, at: u64, path: &str, password: &str) -> String {
+        http::get_with_token(&self.cluster.address(at, "page"), path, password).unwrap()
     }
 
-    /// Runs `quorate` against `port`, with `secret`.
-    fn quorate(&self, port: u16, secret: &str, words: &[&str]) -> Result<String, String> {
+    /// Runs `quorate` against the `port` of a machine, with `secret`.
+    fn quorate(&self, at: u64, port: &str, secret: &str, words: &[&str]) -> Result<String, String> {
         let mut quorate = Command::new(programs::operator_tool());
         quorate.args([
             "--endpoint",
-            &address(port),
+            &self.cluster.address(at, port),
             "--secret-file",
-            &self.files[0].write("operator", secret),
+            &self.files(0).write("operator", secret),
         ]);
         output_of(quorate.args(words))
     }
 
     /// Asserts whether a machine accepts each credential of this `age` from a new client.
     #[track_caller]
-    fn assert_accepts(&self, at: usize, age: &str, expected: bool) {
-        let client = |name| self.quorate(self.ports[at].client, &secret(name, age), &["status"]).is_ok();
+    fn assert_accepts(&self, at: u64, age: &str, expected: bool) {
+        let client = |name| self.quorate(at, "client", &secret(name, age), &["status"]).is_ok();
         let accepted = [
             client("read"),
             client("write"),
@@ -146,15 +124,6 @@ impl Machines {
             self.page(at, "/metrics", &secret("page", age)).starts_with("HTTP/1.1 200"),
         ];
         assert_eq!(accepted, [expected; 6], "the {age} credentials");
-    }
-}
-
-/// Prints the logs of a failed test.
-impl Drop for Machines {
-    fn drop(&mut self) {
-        for files in self.files.iter().filter(|_| std::thread::panicking()) {
-            println!("{}", fs::read_to_string(files.path("log")).unwrap_or_default());
-        }
     }
 }
 
@@ -179,7 +148,7 @@ fn rotation_of_all_secrets_refuses_no_member() {
         machines.assert_accepts(1, "old", further.is_some());
     }
     assert_eq!(command(&["GET", "k"]).query(&mut established), Ok("v".to_owned()));
-    for log in (0..3).map(|at| machines.log(at)) {
+    for log in (0..3).map(|at| machines.cluster.log(at)) {
         assert!(!log.contains("different secrets") && !log.contains("gossip from"), "{log}");
     }
     if selected::capabilities().membership_change {
@@ -191,12 +160,34 @@ fn rotation_of_all_secrets_refuses_no_member() {
 }
 
 #[test]
+fn member_that_missed_rotation_is_refused_until_it_reloads() {
+    let mut cluster = Cluster::unstarted(&[&OBSERVED[..], &["--secret-file", "secret-{id}"]].concat());
+    for id in MEMBERS {
+        cluster.write_file(&format!("secret-{id}"), secret("members", "old"));
+    }
+    cluster = cluster.started();
+    let rotate = |cluster: &Cluster, id| {
+        cluster.write_file(&format!("secret-{id}"), secret("members", "new"));
+        cluster.process(id).signal("-HUP");
+        cluster.process(id).wait_for_output("--secret-file was read again");
+    };
+    cluster.terminate(3);
+    rotate(&cluster, 1);
+    rotate(&cluster, 2);
+    cluster.start_member(3);
+    let status = cluster.wait_for_problem(1, "handshake_refused", "different secrets");
+    assert!(!status.contains("quorate remove"), "{status}");
+    rotate(&cluster, 3);
+    cluster.wait_until_healthy(1);
+}
+
+#[test]
 fn failed_reload_keeps_credentials_and_is_problem_until_corrected() {
     let mut machines = Machines::new(1);
     machines.start(0, &[]);
     machines.write(0, "old");
-    machines.files[0].write("admin", format!("{}\naccept: short\n", secret("admin", "new")));
-    machines.files[0].write("password", "one\ntwo\n");
+    machines.files(0).write("admin", format!("{}\naccept: short\n", secret("admin", "new")));
+    machines.files(0).write("password", "one\ntwo\n");
     machines.reload(0);
     machines.wait_for_log(0, "further secret 1: the shared secret has 5 bytes");
     machines.wait_for_log(0, "A further password begins with `accept:`; it keeps the previous credentials");
@@ -205,19 +196,19 @@ fn failed_reload_keeps_credentials_and_is_problem_until_corrected() {
         let status = machines.page(0, "/status.json", &secret("page", "old"));
         status.contains("reload for --client-admin-secret-file failed")
     };
-    wait_for("the problem", || is_reported().then_some(()));
+    eventually_blocking("the problem", is_reported);
     machines.write_secrets(0, "old", None);
     machines.reload(0);
-    wait_for("the problem to clear", || (!is_reported()).then_some(()));
+    eventually_blocking("the problem to clear", || !is_reported());
 }
 
 #[test]
 fn sighup_before_bootstrap_reloads_gossip_key() {
     let mut machines = Machines::new(3);
     machines.start(0, &[]);
-    machines.wait_for_log(0, "looks for cluster");
+    machines.cluster.process(0).wait_for_output("looks for cluster");
     (0..3).for_each(|at| machines.write_secrets(at, "new", None));
-    machines.processes[0].as_ref().unwrap().signal("-HUP");
+    machines.cluster.process(0).signal("-HUP");
     (1..3).for_each(|at| machines.start(at, &[]));
     machines.write(0, "new");
 }
@@ -233,21 +224,26 @@ fn wrong_or_read_only_credential_is_refused_with_cause() {
             "the page's password is no Redis password"
         );
     }
-    let (Ports { client, peer, .. }, read) = (machines.ports[0], secret("read", "old"));
+    let read = secret("read", "old");
     let assert_refused = |port, secret: &str, words: &[&str], cause: &str| {
-        let error = machines.quorate(port, secret, words).unwrap_err();
+        let error = machines.quorate(0, port, secret, words).unwrap_err();
         assert!(error.contains(cause) && !error.contains("no member answers"), "{error}");
     };
     let needs_admin =
         "may read, not administer; give it the secret in the member's --client-admin-secret-file";
-    assert_refused(client, &read, &["snapshot"], needs_admin);
+    assert_refused("client", &read, &["snapshot"], needs_admin);
     for _ in 0..3 {
-        assert_refused(client, &secret("read", "new"), &["status"], "does not accept the client's secret");
+        assert_refused("client", &secret("read", "new"), &["status"], "does not accept the client's secret");
     }
-    assert_refused(client, &read, &["--cluster", "a\nforged line", "status"], "it belongs to the cluster kv");
-    assert_refused(peer, &read, &["status"], "give the address of the member's client port");
+    assert_refused(
+        "client",
+        &read,
+        &["--cluster", "a\nforged line", "status"],
+        "it belongs to the cluster kv",
+    );
+    assert_refused("peer", &read, &["status"], "give the address of the member's client port");
     machines.wait_for_log(0, "a client dialled the members' port");
-    let log = machines.log(0);
+    let log = machines.cluster.log(0);
     assert_eq!(log.matches("does not accept the client's secret").count(), 1, "{log}");
     assert!(log.contains("forged line") && !log.contains("\nforged line"), "{log}");
 }

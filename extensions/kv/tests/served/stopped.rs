@@ -16,7 +16,7 @@ const GROWTH_KIB_MAX: u64 = 128 << 10;
 
 /// Returns the resident memory of a member in KiB, or `None` on a system without `/proc`.
 pub(crate) fn resident_kib(cluster: &Cluster, id: u64) -> Option<u64> {
-    let status = fs::read_to_string(format!("/proc/{}/status", cluster.pid(id))).ok()?;
+    let status = fs::read_to_string(format!("/proc/{}/status", cluster.process(id).id())).ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
     line.trim().trim_end_matches(" kB").parse().ok()
 }
@@ -43,7 +43,7 @@ fn paused_member_keeps_peer_memory_bounded() {
     let others: Vec<u64> = MEMBERS.into_iter().filter(|id| *id != stopped).collect();
     let resident = |id: &u64| resident_kib(&cluster, *id).expect("/proc is readable");
     let before: Vec<u64> = others.iter().map(resident).collect();
-    cluster.signal(stopped, "-STOP");
+    cluster.process(stopped).signal("-STOP");
     let mut peak = before.clone();
     for _ in 0..10 {
         write(&cluster, leader, WRITES / 10);
@@ -55,6 +55,6 @@ fn paused_member_keeps_peer_memory_bounded() {
         println!("member {id}: {} MiB before, {} MiB at most while it was stopped", before >> 10, peak >> 10);
         assert!(peak.saturating_sub(*before) < GROWTH_KIB_MAX, "member {id} grows without a bound");
     }
-    cluster.signal(stopped, "-CONT");
+    cluster.process(stopped).signal("-CONT");
     cluster.assert_converged();
 }

@@ -1,26 +1,23 @@
 //! `kv` without a subcommand: 3 nodes in a single process, as the first command of README.md starts them.
 
-use std::io::{BufRead, BufReader, Lines};
 use std::path::Path;
-use std::process::{ChildStdout, Command, Stdio};
+use std::process::Command;
 
 use redis::Connection;
 use tempfile::TempDir;
+use tests::ports::consecutive_ports;
+use tests::process::{Dialog, is_installed};
 
 use crate::processes::{command, connect, kv};
 use crate::selected;
-use tests::ports::free_ports;
-use tests::process::Process;
 
 /// A process with 3 nodes, whose Redis ports are `first_port` and the next 2 ports.
 struct ThreeNodes {
-    process: Process,
-    output: Lines<BufReader<ChildStdout>>,
+    dialog: Dialog,
     first_port: u16,
 }
 
 impl ThreeNodes {
-    /// Starts the process with its standard output piped.
     fn start(data: &Path, first_port: u16) -> Self {
         let mut starting = kv();
         starting
@@ -28,13 +25,11 @@ impl ThreeNodes {
             .arg("--data")
             .arg(data)
             .args(["--port", &first_port.to_string()]);
-        let mut process = Process::start(starting.stdout(Stdio::piped()));
-        let output = BufReader::new(process.0.stdout.take().expect("stdout is piped")).lines();
-        Self { process, output, first_port }
+        Self { dialog: Dialog::start(&mut starting).unwrap(), first_port }
     }
 
     fn next_line(&mut self) -> String {
-        self.output.next().expect("the process prints another line").expect("stdout can be read")
+        self.dialog.receive().expect("the process prints another line")
     }
 
     /// Reads and checks the lines that the process prints at startup. The nodes serve clients afterwards.
@@ -61,17 +56,7 @@ impl ThreeNodes {
 
     /// Stops the process with SIGINT, and asserts that it exits successfully.
     fn interrupt(self) {
-        assert!(self.process.end_by("-INT"), "the process does not stop cleanly");
-    }
-}
-
-/// Returns the first of 3 consecutive free ports.
-fn first_of_three_ports() -> u16 {
-    loop {
-        let [one, two, three] = free_ports();
-        if two == one + 1 && three == two + 1 {
-            return one;
-        }
+        assert!(self.dialog.process.end_by("-INT"), "the process does not stop cleanly");
     }
 }
 
@@ -79,7 +64,7 @@ fn first_of_three_ports() -> u16 {
 fn three_nodes_after_restart_keep_data() {
     let directory = TempDir::new().expect("a temporary directory");
     let data = directory.path().join("data");
-    let first_port = first_of_three_ports();
+    let first_port = consecutive_ports(3);
     let mut nodes = ThreeNodes::start(&data, first_port);
     nodes.assert_startup_output(&data);
     assert_eq!(command(&["SET", "greeting", "hello"]).query(&mut nodes.connect(1)), Ok("OK".to_owned()));
@@ -97,12 +82,11 @@ fn three_nodes_after_restart_keep_data() {
 #[test]
 #[ignore = "takes long"]
 fn redis_benchmark_on_each_node_has_no_errors() {
-    if Command::new("redis-benchmark").arg("--version").output().is_err() {
-        println!("skipped: redis-benchmark is not installed");
+    if !is_installed("redis-benchmark", "redis_benchmark_on_each_node_has_no_errors") {
         return;
     }
     let directory = TempDir::new().expect("a temporary directory");
-    let mut nodes = ThreeNodes::start(directory.path(), first_of_three_ports());
+    let mut nodes = ThreeNodes::start(directory.path(), consecutive_ports(3));
     nodes.assert_startup_output(directory.path());
     for port in nodes.first_port..nodes.first_port + 3 {
         for pipeline in ["1", "16"] {

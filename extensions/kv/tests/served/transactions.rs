@@ -143,7 +143,7 @@ fn transactions_and_scan_reply_as_in_redis() {
     let Some(redis_server) = RedisServer::start() else { return };
     let cluster = Cluster::start();
     let mut redis = [(); 2].map(|()| RawConnection::connect(redis_server.port));
-    let mut ours = [1, 2].map(|id| RawConnection::connect(cluster.client_port(id)));
+    let mut ours = [1, 2].map(|id| RawConnection::connect(cluster.port(id, "redis")));
     for (number, line) in SCRIPT.lines().enumerate().filter(|(_, line)| !line.is_empty()) {
         let (connection_number, line) = line.split_once(' ').expect("a connection and its command");
         if connection_number == "0" {

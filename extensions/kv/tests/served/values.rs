@@ -1,9 +1,8 @@
 //! Command-line values as operators type them.
 
-use tests::ports::free_ports;
+use tests::process::output_of;
 
-use crate::files::Files;
-use crate::processes::{Cluster, connect, engine_option, first_line_of, kv, output_of, wait_for};
+use crate::processes::{Cluster, kv};
 
 #[test]
 fn values_with_units_and_windows_line_endings_are_accepted() {
@@ -11,46 +10,37 @@ fn values_with_units_and_windows_line_endings_are_accepted() {
         "--election-timeout-ms=1.5s",
         "--value-bytes-max=1Ki",
         "--answers-bytes-max=1.5GB",
-        "--client-listen=http://{sessions}",
+        "--client-listen=http://{host}:{client}",
         "--leader-priority=1\r",
         "--cluster=kv\r",
     ]);
     cluster.set(1, "k", &"v".repeat(1024));
     assert!(cluster.query::<String>(1, &["SET", "k", &"v".repeat(1025)]).is_err());
-    let servers = format!("1={} 2=:{},\r", cluster.session_port(1), cluster.session_port(2));
+    let servers = format!("1={} 2=:{},\r", cluster.port(1, "client"), cluster.port(2, "client"));
     let mut client = kv();
     client.args(["client", "--endpoints", &servers, "--deadline", "1m0.5s", "INCR", "n"]);
     assert_eq!(
         output_of(client.env("QUORATE_SECRET_FILE", "").env("QUORATE_TLS_CA", " ")).as_deref(),
         Ok("1")
     );
-    let endpoint = format!("http://127.0.0.1:{}/", cluster.client_port(2));
+    let endpoint = format!("http://127.0.0.1:{}/", cluster.port(2, "redis"));
     output_of(kv().args(["admin", "--endpoints", &endpoint, "members\r"])).unwrap();
 }
 
 #[test]
 fn data_of_a_cluster_name_with_whitespace_still_opens() {
-    let (files, [clients, peers]) = (Files::new(), free_ports());
+    let cluster = Cluster::unstarted(&[]);
     let member = |name: &str| {
-        let mut command = kv();
-        command
-            .args(["node", "--id", "1", "--data", &files.path("data"), "--cluster", name])
-            .args(engine_option());
-        command.args([
-            "--listen",
-            &format!("127.0.0.1:{clients}"),
-            "--peer-listen",
-            &format!("127.0.0.1:{peers}"),
-        ]);
-        command.args(["--peer", &format!("1={peers}")]);
+        let mut command = cluster.command_without_members("node", 1);
+        command.args(["--id", "1", "--cluster", name, "--peer", &cluster.expand(1, "1={peer}")]);
         command
     };
     // The quoted form creates the directory that a release creates for the plain form.
     for (name, count) in [("\"kv\\r\"", 1), ("kv\r", 2)] {
-        let (process, line) = first_line_of(&mut member(name));
+        let process = cluster.start_substitute(1, &mut member(name));
+        let line = process.first_line();
         assert!(line.starts_with("node 1 of cluster kv\\r serves"), "{line:?}");
-        let mut connection = wait_for("the member", || connect(&format!("127.0.0.1:{clients}")).ok());
-        assert_eq!(redis::cmd("INCR").arg("starts").query(&mut connection), Ok(count));
+        assert_eq!(cluster.query(1, &["INCR", "starts"]), Ok(count));
         assert!(process.end_by("-TERM"));
     }
     assert!(

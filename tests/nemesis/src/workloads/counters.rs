@@ -1,10 +1,10 @@
 //! [`Counters`]: each process of `quorate-kv client` increments its own counter, and each increment must take effect exactly once.
 
-use std::io::{BufRead, BufReader, Write};
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use anyhow::{Context, Result, ensure};
+use tests::process::Dialog;
 
 use super::{Client, Successes, Workload};
 use crate::cluster::{CLIENT_PORT, Cluster, SECRET_FILE, TIMEOUT, address_list};
@@ -19,11 +19,7 @@ pub(crate) struct Counters {
 }
 
 /// A process of `quorate-kv client`.
-struct Session {
-    process: Child,
-    commands: ChildStdin,
-    replies: BufReader<ChildStdout>,
-}
+struct Session(Dialog);
 
 impl Session {
     fn open(cluster: &Cluster, members: &[u64]) -> Result<Self> {
@@ -36,28 +32,18 @@ impl Session {
             SECRET_FILE,
         ]);
         command.args(["--deadline", &TIMEOUT.as_secs().to_string()]).current_dir(&cluster.directory);
-        let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-        let (commands, replies) = process.stdin.take().zip(process.stdout.take()).context("no pipes")?;
-        Ok(Self { process, commands, replies: BufReader::new(replies) })
+        Ok(Self(Dialog::start(&mut command)?))
     }
 
     /// Sends a command for a counter, and fails unless the reply is `expected`.
     fn expect(&mut self, command: &str, counter: u64, expected: u64) -> Result<()> {
-        writeln!(self.commands, "{command} counter-{counter}")?;
-        let mut reply = String::new();
-        self.replies.read_line(&mut reply)?;
-        let reply = reply.trim_end();
+        self.0.send(&format!("{command} counter-{counter}"))?;
+        let reply = self.0.receive().context("`quorate-kv client` has ended")?;
         ensure!(
             reply == expected.to_string(),
             "{command} counter-{counter} returned {reply:?}, not {expected}"
         );
         Ok(())
-    }
-}
-
-impl Drop for Session {
-    fn drop(&mut self) {
-        let _ = (self.process.kill(), self.process.wait());
     }
 }
 

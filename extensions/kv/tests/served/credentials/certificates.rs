@@ -1,7 +1,5 @@
 //! Authentication between members with TLS certificates.
 
-use std::io::{BufRead, BufReader};
-
 use super::*;
 
 /// Returns the TLS options for the certificate of member `id` in `directory`.
@@ -116,7 +114,7 @@ fn sighup_reloads_certificates() {
     (1..=3).for_each(|id| copy(&format!("node-{id}.pem")));
     (1..=3).for_each(|id| copy(&format!("node-{id}-key.pem")));
     for id in [1, 2] {
-        cluster.signal(id, "-HUP");
+        cluster.process(id).signal("-HUP");
     }
     // Member 3 restarts with its new certificate. The old certificate would be rejected.
     cluster.kill(3);
@@ -134,15 +132,13 @@ fn sighup_with_invalid_certificate_keeps_previous() {
     let (certificate, key) = (directory.path("node-3.pem"), directory.path("node-3-key.pem"));
     let mut command = cluster.command(3);
     command.args(["--client-tls-cert", &certificate, "--client-tls-key", &key, "--client-listen"]);
-    command.arg(format!("127.0.0.1:{}", cluster.session_port(3)));
-    let mut process = cluster.start_piped(3, &mut command);
+    command.arg(cluster.address(3, "client"));
+    let process = cluster.start_substitute(3, &mut command);
     directory.write("node-3.pem", "no certificate");
     process.signal("-HUP");
-    let errors = BufReader::new(process.0.stderr.take().expect("stderr is piped"));
-    let mut lines = errors.lines().map_while(Result::ok);
     for audience in ["members", "clients"] {
         let begins = format!("node 3: for {audience}: the node's certificate cannot be read as PEM");
-        let output = lines.find(|line| line.contains(&begins)).expect("each certificate has a warning");
+        let output = process.wait_for_log(&begins);
         assert!(output.ends_with("; it keeps the previous credentials"), "{output}");
     }
     cluster.set(3, "k", "v");

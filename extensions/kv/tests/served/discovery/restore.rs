@@ -2,9 +2,11 @@
 
 use std::fs;
 
+use tests::process::output_of;
+
 use super::can_change_members;
 use super::machines::Machines;
-use crate::processes::{engine_option, kv, output_of, wait_for};
+use crate::processes::{engine_option, kv};
 use crate::selected;
 
 const RESTORED: &[&str] = &["--cluster", "kv-2", "--no-bootstrap"];
@@ -14,20 +16,20 @@ fn machines_with_backup() -> Machines {
     let mut machines = Machines::new();
     let [secret, backup] = ["secret", "backup"].map(|name| machines.path(name).to_str().unwrap().to_owned());
     fs::write(&secret, "secret of the operators").unwrap();
-    let peer = format!("1={}", machines.peer_address(0));
+    let peer = format!("1={}", machines.address(0, "peer"));
     machines.start_plain(0, &["--id", "1", "--peer", &peer, "--client-admin-secret-file", &secret]);
     machines.write(0);
     let output = machines.quorate(0, &["backup", &backup, "--secret-file", &secret]);
     assert!(machines.path("backup").exists(), "{output}");
     machines.kill(0);
-    fs::remove_dir_all(machines.path(0)).unwrap();
+    fs::remove_dir_all(machines.data(0)).unwrap();
     machines
 }
 
-fn restore(machines: &Machines, at: usize, options: &[&str]) {
+fn restore(machines: &Machines, at: u64, options: &[&str]) {
     let mut restore = kv();
     restore.arg("restore").arg(machines.path("backup")).args(["--new-cluster", "kv-2"]).args(engine_option());
-    output_of(restore.args(options).arg("--into").arg(machines.path(at))).unwrap();
+    output_of(restore.args(options).arg("--into").arg(machines.data(at))).unwrap();
 }
 
 #[test]
@@ -38,7 +40,7 @@ fn restored_machine_started_last_is_joined_by_waiting_machines() {
     let mut machines = machines_with_backup();
     (0..3).for_each(|at| machines.start(at, RESTORED));
     // The first warning comes later than a bootstrap would.
-    wait_for("the warning", || machines.log(2).contains("set not to bootstrap").then_some(()));
+    machines.process(2).wait_for_log("set not to bootstrap");
     restore(&machines, 3, &["--id", "7"]);
     machines.start(3, RESTORED);
     machines.wait_for_members(0, 3, 1);
@@ -46,7 +48,7 @@ fn restored_machine_started_last_is_joined_by_waiting_machines() {
     machines.terminate(3);
     machines.start(3, RESTORED);
     machines.wait_for_page(3, "/status.json", "\"node\":\"7\",\"engine\"");
-    machines.wait_for_no_problem(3, "cluster_mismatch");
+    machines.wait_until_healthy(3);
 }
 
 #[test]
@@ -65,7 +67,7 @@ fn restored_initial_members_find_each_other() {
         machines.start(3, RESTORED);
         machines.assert_has_all_keys(3);
     }
-    machines.wait_for_no_problem(0, "cluster_mismatch");
+    machines.wait_until_healthy(0);
 }
 
 #[test]
@@ -76,14 +78,14 @@ fn recovered_survivor_is_joined_by_empty_machines() {
     let mut machines = Machines::new();
     machines.start_three(&[]);
     machines.assert_has_all_keys(1);
-    let page = machines.get(1, "/status.json");
+    let page = machines.page(1, "/status.json").unwrap();
     let id = ["1", "2", "3"]
         .into_iter()
         .find(|id| page.contains(&format!("\"node\":\"{id}\",\"engine\"")))
         .unwrap();
     for at in 0..3 {
         machines.kill(at);
-        fs::rename(machines.path(at), machines.path(format!("old-{at}"))).unwrap();
+        fs::rename(machines.data(at), machines.path(&format!("old-{at}"))).unwrap();
     }
     // The survivor's address goes to an empty machine.
     let mut recover = kv();
@@ -91,7 +93,7 @@ fn recovered_survivor_is_joined_by_empty_machines() {
     let shown = output_of(&mut recover).unwrap();
     let store = shown.rsplit(' ').next().unwrap();
     output_of(
-        recover.args(["--new-cluster", "kv-2", "--accept-loss-of", store, "--into"]).arg(machines.path(2)),
+        recover.args(["--new-cluster", "kv-2", "--accept-loss-of", store, "--into"]).arg(machines.data(2)),
     )
     .unwrap();
     (0..3).for_each(|at| machines.start(at, RESTORED));
@@ -102,26 +104,26 @@ fn recovered_survivor_is_joined_by_empty_machines() {
 #[test]
 fn empty_cluster_beside_restored_cluster_is_reported_by_both() {
     let mut machines = machines_with_backup();
-    machines.seeds = vec![0, 1, 2, 3];
+    machines.seeds = machines.addresses(0..4, "peer");
     (0..3).for_each(|at| machines.start(at, &["--cluster", "kv-2"]));
     machines.wait_until_ready(0);
     restore(&machines, 3, &[]);
     machines.start(3, &["--cluster", "kv-2", "--expect", "1"]);
-    let page = machines.wait_for_problem(0, "cluster_mismatch", "The other cluster is newer");
+    let page = machines.wait_for_problem_text(0, "cluster_mismatch", "The other cluster is newer");
     assert!(
-        page.contains(&format!("runs at {}, and began with existing data", machines.peer_address(3))),
+        page.contains(&format!("runs at {}, and began with existing data", machines.address(3, "peer"))),
         "{page}"
     );
-    machines.wait_for_problem(3, "cluster_mismatch", "This cluster is newer");
-    wait_for("the log line", || machines.log(1).contains("2 clusters have the same name").then_some(()));
+    machines.wait_for_problem_text(3, "cluster_mismatch", "This cluster is newer");
+    machines.process(1).wait_for_log("2 clusters have the same name");
     (0..3).for_each(|at| machines.kill(at));
-    machines.wait_for_no_problem(3, "cluster_mismatch");
+    machines.wait_until_healthy(3);
 }
 
 #[test]
 fn cluster_with_member_list_moves_to_seeds_and_keeps_data() {
     let mut machines = Machines::new();
-    let peers = [0, 1, 2].map(|at| format!("{}={}", at + 1, machines.peer_address(at))).join(",");
+    let peers = [0, 1, 2].map(|at| format!("{}={}", at + 1, machines.address(at, "peer"))).join(",");
     (0..3).for_each(|at| machines.start_plain(at, &["--id", &(at + 1).to_string(), "--peer", &peers]));
     (0..3).for_each(|at| machines.wait_until_ready(at));
     for at in 0..3 {
@@ -133,11 +135,11 @@ fn cluster_with_member_list_moves_to_seeds_and_keeps_data() {
         }
         machines.write(at);
         if at == 1 {
-            machines.wait_for_problem(0, "discovery", "gossip (UDP) gets no response from node 3");
+            machines.wait_for_problem_text(0, "discovery", "gossip (UDP) gets no response from node 3");
         }
     }
     machines.write(0);
-    machines.wait_for_no_problem(0, "discovery");
+    machines.wait_until_healthy(0);
     machines.assert_has_all_keys(1);
     if selected::capabilities().membership_change {
         machines.start(3, &["--no-bootstrap"]);

@@ -17,6 +17,8 @@ fn machines_replaced_as_by_autoscaler_keep_quorum() {
         machines.write(old + 3);
     }
     machines.wait_for_members(3, 3, 0);
+    machines.wait_until_healthy(3);
+    machines.wait_for_page(3, "/status.json", "\"failures_tolerated\":1");
     machines.kill(4);
     machines.assert_has_all_keys(5);
 }
@@ -53,14 +55,14 @@ fn voters_option_grows_cluster_to_five_and_shrinks_it() {
     machines.start_three(&["--voters", "3"]);
     (3..5).for_each(|at| machines.start(at, &["--voters", "5"]));
     machines.wait_for_members(0, 5, 0);
-    machines.wait_for_problem(0, "discovery", "has the settings expect 3 and voters 5");
+    machines.wait_for_problem_text(0, "discovery", "has the settings expect 3 and voters 5");
     for at in 3..5 {
         machines.terminate(at);
         machines.start(at, &["--voters", "3"]);
         machines.write(at);
     }
     machines.wait_for_members(0, 3, 2);
-    machines.wait_for_no_problem(0, "discovery");
+    machines.wait_until_healthy(0);
     machines.assert_has_all_keys(4);
 }
 
@@ -70,12 +72,12 @@ fn zone_majority_is_reported_until_third_zone_has_a_machine() {
         return;
     }
     let mut machines = Machines::new();
-    for (at, zone) in ["a", "a", "b"].into_iter().enumerate() {
+    for (at, zone) in (0..).zip(["a", "a", "b"]) {
         machines.start(at, &["--zone", zone]);
     }
-    machines.wait_for_problem(2, "zone_majority", "has a majority of the voters");
+    machines.wait_for_problem_text(2, "zone_majority", "has a majority of the voters");
     machines.start(3, &["--zone", "c"]);
-    machines.wait_for_no_problem(2, "zone_majority");
+    machines.wait_until_healthy(2);
     (0..2).for_each(|at| machines.kill(at));
     machines.write(3);
 }

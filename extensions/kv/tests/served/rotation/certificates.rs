@@ -6,6 +6,8 @@ use std::time::{Duration, SystemTime};
 
 use rcgen::{CertificateParams, date_time_ymd};
 use tests::authority::Authority;
+use tests::ports::free_ports;
+use tests::process::RERUN;
 
 use super::*;
 
@@ -46,12 +48,12 @@ fn issue(files: &Files, name: &str, authority: &Authority, adjust: Adjust) {
 }
 
 /// Starts `count` machines with TLS on all ports, and waits until they accept writes. Machine 0 also gets `options`.
-fn start_encrypted(count: usize, authority: &Authority, options: &[&str]) -> Machines {
+fn start_encrypted(count: u64, authority: &Authority, options: &[&str]) -> Machines {
     let mut machines = Machines::new(count);
     for at in 0..count {
-        machines.files[at].write("ca.pem", authority.pem());
+        machines.files(at).write("ca.pem", authority.pem());
         for name in ["member", "host"] {
-            issue(&machines.files[at], name, authority, |_| ());
+            issue(machines.files(at), name, authority, |_| ());
         }
         machines.start(at, &[&MEMBER_TLS[..], &CLIENT_TLS, if at == 0 { options } else { &[] }].concat());
     }
@@ -61,13 +63,10 @@ fn start_encrypted(count: usize, authority: &Authority, options: &[&str]) -> Mac
 
 /// Waits until the page, the metrics and `quorate status` of machine 0 all show the problem `words`, or all show no expiry.
 fn wait_for_expiry_problem(machines: &Machines, words: &str, expected: bool) {
-    let (password, authority) = (secret("page", "old"), machines.files[0].path("ca.pem"));
-    wait_for(words, || {
-        let status = machines.quorate(
-            machines.ports[0].client,
-            &secret("read", "old"),
-            &["--tls-ca", &authority, "status"],
-        );
+    let (password, authority) = (secret("page", "old"), machines.files(0).path("ca.pem"));
+    RERUN.until_blocking(words, || {
+        let status =
+            machines.quorate(0, "client", &secret("read", "old"), &["--tls-ca", &authority, "status"]);
         let metrics = machines.page(0, "/metrics", &password);
         let shown = [
             machines.page(0, "/status.json", &password).contains(words),
@@ -82,7 +81,7 @@ fn wait_for_expiry_problem(machines: &Machines, words: &str, expected: bool) {
 fn expiring_certificate_is_problem_until_renewed() {
     let authority = Authority::default();
     let machines = start_encrypted(3, &authority, &[]);
-    let files = &machines.files[1];
+    let files = machines.files(1);
     for name in ["member", "host"] {
         for (adjust, is_problem) in [(expires_tomorrow as Adjust, true), (|_| (), false)] {
             issue(files, name, &authority, adjust);
@@ -106,9 +105,9 @@ fn rotation_of_authority_with_seeds_refuses_no_member() {
     let both = [old.pem(), new.pem()].concat();
     for (trusted, issuer) in [(&both, &old), (&both, &new), (&new.pem(), &new)] {
         for at in 0..3 {
-            machines.files[at].write("ca.pem", trusted);
+            machines.files(at).write("ca.pem", trusted);
             for name in ["member", "host"] {
-                issue(&machines.files[at], name, issuer, |_| ());
+                issue(machines.files(at), name, issuer, |_| ());
             }
             match at {
                 0 => machines.start(at, &[&MEMBER_TLS[..], &CLIENT_TLS].concat()),
@@ -117,7 +116,8 @@ fn rotation_of_authority_with_seeds_refuses_no_member() {
             machines.write(at, "old");
         }
     }
-    for log in (0..3).map(|at| machines.log(at)) {
+    machines.cluster.process(1).wait_for_output("certificate for clients was read again");
+    for log in (0..3).map(|at| machines.cluster.log(at)) {
         assert!(!log.contains("accept the certificate") && !log.contains("keeps the previous"), "{log}");
     }
 }
@@ -133,33 +133,34 @@ fn unusable_certificate_fails_reload_and_warns_at_start() {
     ];
     for (issuer, adjust, cause) in cases {
         for name in ["member", "host"] {
-            issue(&machines.files[1], name, issuer, adjust);
+            issue(machines.files(1), name, issuer, adjust);
         }
         machines.reload(1);
-        assert_eq!(machines.log(1).matches(cause).count(), 2, "{cause}: for members and for clients");
+        assert_eq!(machines.cluster.log(1).matches(cause).count(), 2, "{cause}: for members and for clients");
     }
     // The new connections of a restarted peer still get the previous certificate.
     machines.start(2, &[&MEMBER_TLS[..], &CLIENT_TLS].concat());
     machines.write(2, "old");
-    assert!(!machines.log(2).contains("not accepted"));
+    assert!(!machines.cluster.log(2).contains("not accepted"));
     machines.start(1, &[&MEMBER_TLS[..], &CLIENT_TLS].concat());
     machines.wait_for_log(1, "TLS handshakes may fail: the certificate in");
     machines.wait_for_log(1, "CertificateExpired; renew that certificate");
-    issue(&machines.files[1], "member", &authority, |_| ());
-    wait_for("the member to serve", || machines.log_in(1, "", &secret("password", "old")));
+    issue(machines.files(1), "member", &authority, |_| ());
+    eventually_blocking("the member to serve", || machines.log_in(1, "", &secret("password", "old")));
     machines.reload(1);
     machines.write(1, "old");
 }
 
 #[test]
 fn refused_tls_handshake_is_logged_once_for_each_port() {
+    let address = |port: u16| format!("127.0.0.1:{port}");
     let [redis, https] = free_ports();
     let machines = start_encrypted(
         1,
         &Authority::default(),
         &["--tls-listen", &address(redis), "--https", &address(https)],
     );
-    let client = machines.ports[0].client;
+    let client = machines.cluster.port(0, "client");
     for (port, name) in
         [(redis, "the TLS port for Redis clients"), (https, "the status page"), (client, "the client port")]
     {
@@ -171,10 +172,10 @@ fn refused_tls_handshake_is_logged_once_for_each_port() {
         }
         machines.wait_for_log(0, &format!("{name} refused a connection from 127.0.0.1:"));
     }
-    let foreign = machines.files[0].write("foreign.pem", Authority::named("foreign").pem());
-    machines.quorate(client, &secret("read", "old"), &["--tls-ca", &foreign, "status"]).unwrap_err();
+    let foreign = machines.files(0).write("foreign.pem", Authority::named("foreign").pem());
+    machines.quorate(0, "client", &secret("read", "old"), &["--tls-ca", &foreign, "status"]).unwrap_err();
     machines.wait_for_log(0, "it does not accept this member's certificate (UnknownCA)");
-    let log = machines.log(0);
+    let log = machines.cluster.log(0);
     assert_eq!(
         (log.matches("it does not use TLS").count(), log.matches("refused a connection").count()),
         (3, 4),

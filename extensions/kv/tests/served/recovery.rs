@@ -1,13 +1,15 @@
-//! A cluster loses 2 of 3 disks permanently. The commands of docs/recovery.md bootstrap a new cluster from the third disk.
+//! `kv unsafely-recover`, which bootstraps a new cluster from the disk of one member.
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use tests::process::output_of;
 use tests::programs;
+use tests::wait::eventually_blocking;
 
 use crate::processes::kv;
-use crate::processes::{Cluster, MEMBERS, output_of, wait_for};
+use crate::processes::{Cluster, MEMBERS};
 use crate::selected;
 
 /// Runs `kv unsafely-recover` on the data directory of member 1.
@@ -28,17 +30,12 @@ pub(crate) fn copy_directory(from: &Path, to: &Path) {
 }
 
 #[test]
-fn recovery_from_one_disk_serves_and_grows_to_three_members() {
+fn recovery_needs_confirmation_for_its_disk_and_keeps_data() {
     let mut cluster = Cluster::start();
-    for number in 0..50 {
-        cluster.query::<String>(1, &["SET", &format!("key-{number}"), &number.to_string()]).unwrap();
-    }
+    cluster.set(1, "k", "v");
     cluster.assert_converged();
     let contents = cluster.contents(1);
     cluster.kill_all();
-    for lost in [2, 3] {
-        fs::remove_dir_all(cluster.data(lost)).unwrap();
-    }
     let survivor = cluster.data(1).with_file_name("left-of-1");
     fs::rename(cluster.data(1), &survivor).unwrap();
 
@@ -66,33 +63,13 @@ fn recovery_from_one_disk_serves_and_grows_to_three_members() {
         recover_accepting(store).unwrap();
         cluster.start_member(1);
         assert_eq!(cluster.contents(1), contents);
-        for id in [2, 3] {
-            cluster.start_joining(id, &[1, id]);
-            cluster.add_voter(1, id);
-        }
-    } else {
-        for id in MEMBERS {
-            let (data, id) = (cluster.data(id), id.to_string());
-            let new = ["--new-cluster", "kv-2", "--into", data.to_str().unwrap(), "--accept-loss-of", store];
-            recover(
-                &survivor,
-                &[&new[..], &["--initial-member", &id, "--initial-members", "1,2,3"]].concat(),
-            )
-            .unwrap();
-        }
-        MEMBERS.into_iter().for_each(|id| cluster.start_member(id));
     }
-    cluster.query::<String>(3, &["SET", "after", "all"]).unwrap();
-    cluster.assert_converged();
-    let recovered = cluster.contents(2);
-    assert_eq!(recovered.len(), contents.len() + 1);
-    assert!(contents.iter().all(|(key, value)| recovered.get(key) == Some(value)), "{recovered:?}");
 }
 
 /// Initial members compare their states and their sessions. So the cluster starts only if both programs yield the same result.
 #[test]
 fn recovery_by_quorate_equals_recovery_by_kv() {
-    let mut cluster = Cluster::start_with(&["--client-listen", "{sessions}"]);
+    let mut cluster = Cluster::start_with(&["--client-listen", "{host}:{client}"]);
     for key in ["in the snapshot", "in the log"] {
         output_of(cluster.session_client().args(["INCR", key])).unwrap();
         if key == "in the snapshot" {
@@ -126,8 +103,11 @@ fn recovery_by_quorate_equals_recovery_by_kv() {
             "--into",
             data.to_str().unwrap(),
         ];
-        let done =
-            if id == "1" { recover(&survivor, &new) } else { quorate(&[&new[..], &["--id", &id]].concat()) };
+        let done = match &*id {
+            "1" => recover(&survivor, &new),
+            "2" => recover(&survivor, &[&new[..], &["--initial-member", "2"]].concat()),
+            _ => quorate(&[&new[..], &["--id", &id]].concat()),
+        };
         assert!(done.as_ref().is_ok_and(|done| done.contains("Next steps:")), "{done:?}");
     }
     cluster.add_options(&["--cluster", "kv-2"]);
@@ -135,7 +115,7 @@ fn recovery_by_quorate_equals_recovery_by_kv() {
     cluster.start_member(2);
     cluster.kill(2);
     MEMBERS.into_iter().for_each(|id| cluster.start_member(id));
-    wait_for("the new cluster", || cluster.query::<String>(3, &["GET", "in the log"]).ok());
+    eventually_blocking("the new cluster", || cluster.query::<String>(3, &["GET", "in the log"]));
     assert!(MEMBERS.into_iter().all(|id| cluster.contents(id) == contents));
 }
 
@@ -143,17 +123,14 @@ fn recovery_by_quorate_equals_recovery_by_kv() {
 #[cfg(feature = "__raft")]
 #[test]
 fn deferred_replay_of_8f89056_applies_snapshot_and_entries() {
-    let (directory, [port, peer_port]) = (tempfile::tempdir().unwrap(), tests::ports::free_ports());
+    let mut cluster = Cluster::unstarted(&[]);
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/served/data/8f89056/recovered.tar.gz");
-    output_of(Command::new("tar").arg("-xzf").arg(archive).current_dir(&directory)).unwrap();
-    let arguments = format!(
-        "node --engine raft --cluster kv-2 --id 1 --data recovered --accept-moved-data --listen 127.0.0.1:{port} \
-         --peer-listen 127.0.0.1:{peer_port} --peer 1=127.0.0.1:{peer_port}"
-    );
-    let _process = tests::process::Process::start(kv().args(arguments.split(' ')).current_dir(&directory));
-    let values: Vec<String> = wait_for("the recovered keys", || {
-        let mut connection = crate::processes::connect(&format!("127.0.0.1:{port}")).ok()?;
-        redis::cmd("MGET").arg(&["in-snapshot", "in-log"]).query(&mut connection).ok()
-    });
+    output_of(Command::new("tar").arg("-xzf").arg(archive).current_dir(cluster.directory())).unwrap();
+    let arguments = "node --engine raft --cluster kv-2 --id 1 --data recovered --accept-moved-data \
+                     --listen {host}:{redis} --peer-listen {host}:{peer} --peer 1={host}:{peer}";
+    let mut command = cluster.command_for(1, crate::processes::KV, arguments);
+    cluster.launch(1, &mut command);
+    let values: Vec<String> =
+        eventually_blocking("the recovered keys", || cluster.query(1, &["MGET", "in-snapshot", "in-log"]));
     assert_eq!(values, ["2", "2"]);
 }

@@ -1,7 +1,5 @@
 //! Tests with 3 member processes, which are killed, stopped, restarted, joined by a fourth member, and restored.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
-
 mod deployments;
 mod joining;
 mod limits;
@@ -16,6 +14,7 @@ use quorate_etcd::wire::{
     MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, PutRequest, PutResponse,
     WatchCreateRequest, WatchRequest,
 };
+use tests::wait::eventually;
 use tonic::Code;
 
 use processes::Cluster;
@@ -37,7 +36,7 @@ async fn watch_at_terminated_member_ends_with_server_stopped() {
     let revision = cluster.put(2, "key".to_owned()).await;
     let event = watch.message().await.unwrap().unwrap().events.remove(0);
     assert_eq!(event.kv.unwrap().mod_revision, revision);
-    cluster.terminate(1);
+    cluster.process(1).signal("-TERM");
     let end = watch.message().await.unwrap_err();
     assert_eq!((end.code(), end.message()), (Code::Unavailable, "etcdserver: server stopped"));
 }
@@ -103,16 +102,14 @@ async fn added_member_catches_up_and_becomes_voter() {
 
     cluster.start_member(4, "existing").await;
     assert!(cluster.value(4, "key".to_owned()).await.is_some());
-    loop {
+    eventually("the promotion", async || {
         let list = MemberListRequest { linearizable: true };
         let list: MemberListResponse = cluster.call(4, "Cluster/MemberList", list).await.unwrap();
         let fourth = list.members.iter().find(|listed| listed.id == member.id).unwrap();
         assert_eq!((&*fourth.name, &fourth.client_urls), ("n4", &vec![cluster.client_url(4)]));
-        if !fourth.is_learner {
-            break; // promoted
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-    }
+        !fourth.is_learner
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -3,15 +3,13 @@
 //! The responses were recorded from etcd. If the variable `ETCD` has the URL of a fresh etcd, the test runs against that server instead:
 //!
 //! ```text
-//! ETCD=http://127.0.0.1:2379 cargo test -p quorate-etcd --test calls every_call             verifies the table
-//! ETCD=http://127.0.0.1:2379 RECORD=1 cargo test -p quorate-etcd --test calls every_call    records the responses
+//! ETCD=http://127.0.0.1:2379 cargo test -p quorate-etcd --test etcd every_call             verifies the table
+//! ETCD=http://127.0.0.1:2379 RECORD=1 cargo test -p quorate-etcd --test etcd every_call    records the responses
 //! ```
 //!
 //! Each file of the table has 1 request per line, followed by the indented response. Messages are in protobuf's text format.
 //! `KV/Put key: "a"` is a unary call, `w < create_request {...}` sends on the stream `w`, and `w >` waits for its next response.
 //! `ann | KV/Put ...` is a call with the token that `Auth/Authenticate` last returned for `ann`.
-
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
 mod connections;
 mod dynamic_client;
