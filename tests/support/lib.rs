@@ -7,12 +7,14 @@ pub mod browser;
 mod cluster_setup;
 pub mod duplex_network;
 pub mod engines;
+pub mod http;
 #[cfg(target_os = "linux")]
 pub mod keepalive;
 pub mod links;
 pub mod nodes;
 pub mod ports;
 pub mod process;
+pub mod process_cluster;
 pub mod programs;
 pub mod proxy;
 #[cfg(feature = "__engine")]
