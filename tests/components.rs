@@ -1,12 +1,10 @@
 //! Tests of single components of a node, and of the programs that use quorate.
-//!
-//! The suites share a binary, because each binary compiles and links the generic code again.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 #[cfg(all(feature = "tcp", feature = "file"))]
 mod conformance;
-#[cfg(all(feature = "long", feature = "__engine"))]
+#[cfg(feature = "__engine")]
 mod outside;
 #[cfg(feature = "__engine")]
 mod replica;

@@ -2,13 +2,12 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
-#[cfg(all(feature = "long", feature = "client"))]
+#[cfg(feature = "client")]
 mod clients;
 mod failures;
 mod harness;
 mod hosts;
 mod members;
-#[cfg(feature = "long")]
 mod options;
 mod recovery;
 #[cfg(feature = "paxos")]
@@ -17,7 +16,6 @@ mod requests;
 mod services;
 mod state_machines;
 mod status;
-#[cfg(feature = "long")]
 mod upgrades;
 
 use failures::{failover, faults, full_disk, restarts, rollbacks, termination};

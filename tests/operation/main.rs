@@ -4,7 +4,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
-#[cfg(all(feature = "long", feature = "tcp"))]
+#[cfg(feature = "tcp")]
 mod chaos;
 mod clocks;
 mod events;

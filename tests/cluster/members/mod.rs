@@ -1,6 +1,6 @@
 //! Membership changes, member addresses and leadership transfer.
 
-#[cfg(all(feature = "long", feature = "raft"))]
+#[cfg(feature = "raft")]
 mod address_changes;
 pub(crate) mod addresses;
 pub(crate) mod joining;
