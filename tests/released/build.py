@@ -10,7 +10,10 @@ from pathlib import Path
 
 from common import HERE
 
+# The features of `quorate-kv` in every release.
 FEATURES = ["raft", "multi-paxos", "paxos", "tcp", "tls", "file", "client", "metrics"]
+# The features that the programs enable, in the versions that have them.
+LIBRARY_FEATURES = {"quorate": [*FEATURES, "json", "protobuf"], "quorate-status-page": ["partitions"]}
 # What the programs need beside the project, as of the release.
 OTHERS = {
     "async-trait": ("0.1", []),
@@ -18,6 +21,7 @@ OTHERS = {
     "crc32c": ("0.6", []),
     "hmac": ("0.13", []),
     "metrics-util": ("0.20", ["debugging"]),
+    "prost": ("0.14", []),
     "redb": ("5", []),
     "serde": ("1", ["derive"]),
     "serde_json": ("1", []),
@@ -25,15 +29,32 @@ OTHERS = {
     "tempfile": ("3", []),
     "tokio": ("1.44", ["full"]),
 }
-# The programs that the project ships, and how to build each.
+# The programs that the project ships: the package of each, and its features.
 SHIPPED = {
-    "quorate-kv": ["-p", "quorate-kv", "--all-features"],
-    "quorate": ["-p", "quorate-cli"],
-    "quorate-etcd": ["-p", "quorate-etcd"],
-    "quorate-log": ["-p", "quorate-storage-file", "--features", "tool"],
+    "quorate-kv": ("quorate-kv", FEATURES),
+    "quorate": ("quorate-cli", []),
+    "quorate-etcd": ("quorate-etcd", []),
+    "quorate-log": ("quorate-storage-file", ["tool"]),
 }
+# The source files of the programs that are written as a user would write them, by name.
+SOURCES = {source.stem: source for directory in ("programs", "services") for source in sorted((HERE / directory).glob("*.rs"))}
 # `cargo xtask` builds the whole workspace first, and names the directory of its programs.
 PREBUILT = os.environ.get("QUORATE_PROGRAMS")
+
+# Follows the text of a program, whose `main` is private to its module.
+ENTRY = """
+pub fn released_main() -> std::process::ExitCode {
+    std::process::Termination::report(main())
+}
+"""
+DISPATCH = """{modules}
+fn main() -> std::process::ExitCode {{
+    let link = std::env::args().next().unwrap_or_default();
+    match link.rsplit('/').next().unwrap_or_default() {{
+{arms}        other => panic!("no program is named {{other}}"),
+    }}
+}}
+"""
 
 
 def toml(value):
@@ -45,9 +66,15 @@ def toml(value):
     return json.dumps(str(value) if isinstance(value, Path) else value)
 
 
+def write_if_changed(path, text):
+    """Cargo compiles a file again when its time has changed."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    if not path.exists() or path.read_text() != text:
+        path.write_text(text)
+
+
 def write_manifest(directory, tables):
-    """Writes the manifest of a package that is a workspace by itself."""
-    (directory / "Cargo.toml").write_text("".join(f"{key} = {toml(value)}\n" for key, value in {"workspace": {}, **tables}.items()))
+    write_if_changed(directory / "Cargo.toml", "".join(f"{key} = {toml(value)}\n" for key, value in tables.items()))
 
 
 def metadata_of(directory):
@@ -68,18 +95,50 @@ def dependency_of(listed):
             "default-features": listed["uses_default_features"]}
 
 
-def dependencies_of(text, packages):
-    """The dependencies of programs with the source code `text`, on those of the project's `packages` that they name."""
-    dependencies = {package["name"]: {"path": directory_of(package)} for package in packages
-                    if package["name"].startswith("quorate") and re.search(rf"\b{package['name'].replace('-', '_')}\b", text)}
-    dependencies["quorate"]["features"] = FEATURES
-    for name, (version, features) in OTHERS.items():
-        dependencies[name] = {"version": version, "features": features, "default-features": name != "metrics-util"}
-    return dependencies
+def manifest_of_user(name, main, text, packages):
+    """The manifest of a program with the source code `text`. It depends on those of the project's `packages` that the text names."""
+    dependencies = {}
+    for package in packages:
+        if package["name"].startswith("quorate") and re.search(rf"\b{package['name'].replace('-', '_')}\b", text):
+            features = [feature for feature in LIBRARY_FEATURES.get(package["name"], []) if feature in package["features"]]
+            dependencies[package["name"]] = {"path": directory_of(package), "features": features}
+    for other, (version, features) in OTHERS.items():
+        dependencies[other] = {"version": version, "features": features, "default-features": other != "metrics-util"}
+    return {"package": {"name": name, "edition": "2024"}, "dependencies": dependencies, "bin": [{"name": name, "path": main}]}
+
+
+def manifest_of_shipped(name, program, packages):
+    """The manifest of a program of `SHIPPED` under another name, with which it can share the target directory of this checkout."""
+    package_name, features = SHIPPED[program]
+    package = next(each for each in packages if each["name"] == package_name)
+    dependencies = {each["rename"] or each["name"]: dependency_of(each) for each in package["dependencies"] if each["kind"] is None}
+    if any("lib" in target["kind"] for target in package["targets"]):
+        dependencies[package_name] = {"path": directory_of(package), "features": features}
+    main = next(target["src_path"] for target in package["targets"] if target["name"] == program)
+    return {
+        "package": {"name": name, "version": package["version"], "edition": "2024"}, "dependencies": dependencies,
+        "features": {**package["features"], "default": features}, "bin": [{"name": name, "path": main}],
+    }
+
+
+def manifest_of_unified(packages):
+    """The manifest of a library that enables all features that `packages` enable in third-party crates. The library is never compiled.
+    But the other members of its workspace get these features too, and so share the crates with the build of `packages`."""
+    tables = {"dependencies": {}, "build-dependencies": {}}
+    for package in packages:
+        # A feature of the package may enable a feature of a dependency, as `name/feature` or `name?/feature`.
+        forwarded = [each.replace("?", "").split("/") for enabled in package["features"].values() for each in enabled if "/" in each]
+        for listed in (each for each in package["dependencies"] if "path" not in each):
+            table = tables["build-dependencies" if listed["kind"] == "build" else "dependencies"]
+            entry = table.setdefault(listed["name"], {"version": listed["req"], "default-features": False, "features": []})
+            entry["default-features"] |= listed["uses_default_features"]
+            features = (feature for name, feature in forwarded if name == listed["name"])
+            entry["features"] = sorted({*entry["features"], *listed["features"], *features})
+    return {"package": {"name": "unified", "edition": "2024"}, "lib": {"path": "lib.rs"}, **tables}
 
 
 class Build:
-    """The checkout in the current directory, and the programs that are built from it."""
+    """The checkout in the current directory, and the programs that are built from it. A failed build raises a RuntimeError."""
 
     def __init__(self):
         self.root = Path.cwd()
@@ -88,110 +147,94 @@ class Build:
         if "quorate" not in self.packages:
             raise SystemExit("run this from the project's root")
         self.target = Path(metadata["target_directory"])
-        self.errors, self.deprecated, self.executables = {}, {}, {}
+        self.directory = self.target / "released"
+        # The number of uses of each deprecated item, and the third-party crates that the build of the workspace did not provide.
+        self.deprecated, self.rebuilt = {}, set()
 
-    def programs(self):
-        """Builds each released program by itself: a compile error in one does not keep the others from running. Returns their names."""
-        sources = sorted((HERE / "programs").glob("*.rs"))
-        dependencies = dependencies_of("".join(source.read_text() for source in sources), self.packages.values())
-        binaries = [{"name": source.stem, "path": source} for source in sources]
-        self.package("released", "0.0.0", {"dependencies": dependencies, "bin": binaries})
-        return [source.stem for source in sources]
+    def shipped(self, program, commit=None):
+        """The path of a program of `SHIPPED` in this checkout, or of any program that `build_release` has built."""
+        if commit:
+            return self.target / "debug" / f"{program}-{commit}"
+        return Path(PREBUILT or self.target / "debug").absolute() / program
 
-    def shipped(self, program):
-        """The path of a program of `SHIPPED`."""
-        if PREBUILT:
-            return os.path.abspath(f"{PREBUILT}/{program}")
-        if program not in self.executables:
-            self.cargo(*SHIPPED[program])
-        return self.executable(program)
+    def program(self, name):
+        """The path of a program that `build_programs` has built."""
+        return self.directory / "bin" / name
+
+    def has(self, commit):
+        return subprocess.run(["git", "cat-file", "-e", commit], capture_output=True, cwd=self.root).returncode == 0
+
+    def build_shipped(self):
+        if not PREBUILT:
+            features = [f"{package}/{feature}" for package, features in SHIPPED.values() for feature in features]
+            self.cargo(*(f"--package={package}" for package, _ in SHIPPED.values()), "--features", ",".join(features))
+
+    def build_programs(self, names):
+        """Builds programs of `SOURCES` with this checkout. They are the modules of one executable, so that the generic code which they
+        share is compiled and linked once. A link with a program's name starts that program."""
+        names, directory = sorted(names), self.directory / "checkout" / "released"
+        for name in names:
+            write_if_changed(directory / f"{name}.rs", SOURCES[name].read_text() + ENTRY)
+        modules = "".join(f"mod {name};\n" for name in names)
+        arms = "".join(f'        "{name}" => {name}::released_main(),\n' for name in names)
+        write_if_changed(directory / "main.rs", DISPATCH.format(modules=modules, arms=arms))
+        # The dependencies are those of all programs, so that another selection does not compile the library again.
+        text = "".join(source.read_text() for source in SOURCES.values())
+        self.workspace("checkout", [manifest_of_user("released", "main.rs", text, self.packages.values())])
+        for link in map(self.program, names):
+            link.parent.mkdir(exist_ok=True)
+            link.unlink(missing_ok=True)
+            link.symlink_to(self.target / "debug" / "released")
+
+    def build_release(self, commit, programs):
+        """Builds programs of `SHIPPED` and of `SOURCES` with the source code of a commit. They share one build of its library."""
+        packages, manifests = metadata_of(self.source_of(commit))["packages"], []
+        for program in programs:
+            name = f"{program}-{commit}"
+            if program in SHIPPED:
+                manifests.append(manifest_of_shipped(name, program, packages))
+            else:
+                manifests.append(manifest_of_user(name, SOURCES[program], SOURCES[program].read_text(), packages))
+        self.workspace(commit, manifests)
 
     def source_of(self, commit):
-        """The directory with the files of a commit. None if this checkout lacks the commit."""
+        """The directory with the files of a commit."""
         source = self.target / "releases" / commit
         if not source.exists():
-            archive = subprocess.run(["git", "archive", commit], capture_output=True, cwd=self.root)
-            if archive.returncode != 0:
-                return None
+            archive = subprocess.run(["git", "archive", commit], stdout=subprocess.PIPE, cwd=self.root, check=True)
             unfinished = source.with_suffix(".new")
             unfinished.mkdir(parents=True, exist_ok=True)
             subprocess.run(["tar", "-x", "-C", unfinished], input=archive.stdout, check=True)
             unfinished.rename(source)
         return source
 
-    def service(self, program, commit=None):
-        """The path of a program of `services/`, built with the libraries of a commit or of this checkout. None if the commit is missing."""
-        source = self.source_of(commit) if commit else self.root
-        if source is None:
-            return None
-        main, name = HERE / "services" / f"{program}.rs", f"{program}-{commit or 'current'}"
-        dependencies = dependencies_of(main.read_text(), metadata_of(source)["packages"])
-        self.package(name, "0.0.0", {"dependencies": dependencies, "bin": [{"name": name, "path": main}]})
-        return self.executable(name)
-
-    def released(self, commit, package, program, features):
-        """The path of a program as it was at a commit. None if this checkout lacks the commit."""
-        source = self.source_of(commit)
-        if source is None:
-            return None
-        # A package of its own gives the program another name. So it can share the target directory, and the third-party crates in it.
-        old = next(each for each in metadata_of(source)["packages"] if each["name"] == package)
-        name = f"{program}-{commit}"
-        dependencies = {each["rename"] or each["name"]: dependency_of(each) for each in old["dependencies"] if each["kind"] is None}
-        if any("lib" in target["kind"] for target in old["targets"]):
-            dependencies[package] = {"path": directory_of(old), "features": features}
-        main = next(target["src_path"] for target in old["targets"] if target["name"] == program)
-        self.package(name, old["version"], {
-            "dependencies": dependencies, "features": {**old["features"], "default": features}, "bin": [{"name": name, "path": main}],
-        })
-        return self.executable(name)
-
-    def executable(self, name):
-        if name not in self.executables:
-            raise RuntimeError(f"{name} does not compile\n" + self.errors.get(name, "".join(self.errors.values())))
-        return self.executables[name]
-
-    def package(self, name, version, tables):
-        """Builds a package outside of the workspace, with the versions and the profile of the workspace."""
-        directory = self.target / name
-        directory.mkdir(parents=True, exist_ok=True)
+    def workspace(self, name, manifests):
+        """Builds the executables of a workspace of its own, with the versions and the profile of this checkout."""
+        directory = self.directory / name
         if PREBUILT:
-            tables["dependencies"]["unified"] = {"path": self.unified()}
+            manifests = [*manifests, manifest_of_unified(self.packages.values())]
+        members = [manifest["package"]["name"] for manifest in manifests]
+        for member, manifest in zip(members, manifests):
+            write_manifest(directory / member, manifest)
         profile = tomllib.loads((self.root / "Cargo.toml").read_text())["profile"]["dev"]
-        write_manifest(directory, {"package": {"name": name, "version": version, "edition": "2024"}, "profile": {"dev": profile}, **tables})
+        write_manifest(directory, {"workspace": {"resolver": "3", "members": members}, "profile": {"dev": profile}})
         shutil.copyfile(self.root / "Cargo.lock", directory / "Cargo.lock")
-        self.cargo("--keep-going", "--manifest-path", directory / "Cargo.toml")
-
-    def unified(self):
-        """Writes a package that uses every third-party crate of the workspace with all features that the workspace enables. A package
-        that depends on it shares these crates with the build of the workspace. Returns its directory."""
-        tables = {"dependencies": {}, "build-dependencies": {}}
-        for listed in (each for package in self.packages.values() for each in package["dependencies"] if "path" not in each):
-            table = tables["build-dependencies" if listed["kind"] == "build" else "dependencies"]
-            entry = table.setdefault(listed["name"], {"version": listed["req"], "default-features": False, "features": []})
-            entry["default-features"] |= listed["uses_default_features"]
-            entry["features"] = sorted({*entry["features"], *listed["features"]})
-        directory = self.target / "unified"
-        (directory / "src").mkdir(parents=True, exist_ok=True)
-        write_manifest(directory, {"package": {"name": "unified", "edition": "2024"}, **tables})
-        if not (directory / "src/lib.rs").exists():
-            (directory / "src/lib.rs").touch()
-        return directory
+        self.cargo("--workspace", "--manifest-path", directory / "Cargo.toml")
 
     def cargo(self, *words):
-        command = ["cargo", "build", "--message-format=json", "--target-dir", self.target, *words]
-        process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, cwd=self.root)
-        for line in process.stdout:
-            said = json.loads(line) if line.startswith("{") else {}
-            name = said.get("target", {}).get("name", "")
-            if said.get("executable"):
-                self.executables[name] = said["executable"]
-            message = said.get("message") or {}
-            if said.get("reason") != "compiler-message":
+        # Other checks run meanwhile, and their timeouts must not depend on the compiler.
+        command = ["nice", "cargo", "build", "--quiet", "--bins", "--message-format=json", "--target-dir", self.target, *words]
+        built, errors = subprocess.run(command, capture_output=True, text=True, cwd=self.root), []
+        for said in (json.loads(line) for line in built.stdout.splitlines() if line.startswith("{")):
+            if said["reason"] == "compiler-artifact" and not said["fresh"] and said["package_id"].startswith("registry+"):
+                self.rebuilt.add(said["package_id"].rpartition("#")[2])
+            if said["reason"] != "compiler-message":
                 continue
+            message = said["message"]
             if message["level"] == "error":
-                self.errors.setdefault(name, message["rendered"])
-            elif (message.get("code") or {}).get("code") == "deprecated" and "/released#" in said["package_id"]:
+                errors.append(message["rendered"])
+            elif (message["code"] or {}).get("code") == "deprecated" and said["target"]["name"] == "released":
                 what = message["message"].split("`")[1]
                 self.deprecated[what] = self.deprecated.get(what, 0) + 1
-        process.wait()
+        if built.returncode != 0:
+            raise RuntimeError("".join(errors) + built.stderr)

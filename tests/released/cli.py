@@ -6,9 +6,11 @@ import os
 import subprocess
 import tempfile
 from pathlib import Path
+from urllib.request import ProxyHandler, Request, build_opener
 
-from common import CERTIFICATES, PATIENCE, expect, wait_for
+from common import CERTIFICATES, PATIENCE, Cluster, Processes, expect, wait_for
 
+SECRET = "known to the operators of this check\n"
 NONE = type(None)
 MEMBER = {
     "node": str, "role": str, "address": (str, NONE), "connection": str, "matched_index": (int, NONE), "lag_entries": (int, NONE),
@@ -36,6 +38,38 @@ EXPORTED = {"index": int, "body": str, "round": int, "node": int, "proposed_by":
 DONE = {"done": str}
 FAILED = {"error": str, "may_have_happened": False}
 
+# The JSON that 0.1.2 has added.
+MEMBER_HEALTH = {
+    "responds": True, "version": str, "machine_version": int, "uptime_seconds": int, "data_bytes": int, "free_bytes": int, "zone": str,
+}
+HEALTH = {
+    "cluster_id": str, "leader_placement": str, "checked_at_ms": int, "warning_times_ms": list, "failures_tolerated": 1,
+    "members": [MEMBER_HEALTH] * 3,
+}
+PROBLEM = {"kind": str, "severity": str, "node": (str, NONE), "since_ms": int, "text": str, "remedies": list}
+BENCH_STEP = {
+    "offered_per_second": 20, "achieved_per_second": float, "p50_ms": float, "p99_ms": float, "p999_ms": float, "max_ms": float,
+    "send_lag_p99_ms": float, "succeeded": int, "errors": 0, "timeouts": int, "first_error": None, "failed": bool,
+}
+SURVIVOR = {
+    "cluster": "kv", "node": "1", "engine": "raft", "store": str, "last_index": int, "committed_index": int, "voters": ["1"],
+    "is_copy": False,
+}
+HOST = {"host": str, "address": (str, NONE), "zone": str, "state": "up", "draining": False, "replicas": int, "leaders": int, "bytes": int}
+REPLICA = {"host": str, "role": str, "joining": False, "leaving": False, "lag_entries": int, "problem": None}
+GROUP = {"group": int, "health": "healthy", "leader": str, "lag_entries": int, "replicas": [REPLICA] * 3}
+PARTITION = {
+    **GROUP, "keys": str, "start_hex": str, "end_hex": (str, NONE), "bytes": int, "writes_per_second": float, "reads_per_second": float,
+    "stuck_locks": 0, "work": None, "attention": int,
+}
+PARTITIONS = {
+    "reporter": "1", "epoch": int, "problems": [], "planner": list, "hosts": [HOST] * 3, "map": GROUP, "partitions": [PARTITION] * 2,
+}
+TABLE_BACKUP = {
+    "file": str, "cluster": "bank", "service": str, "taken_at_ms": int, "is_table": True, "partitions": 4, "keys": 2, "data_bytes": int,
+}
+LOCKS = {"locks": [], "is_truncated": False, "stale": [], "unreachable": []}
+
 
 def match(where, pattern, found):
     """Compares JSON with a pattern: a value, a type, a tuple of types, or a list or an object of patterns. Objects may have more fields."""
@@ -55,10 +89,10 @@ def match(where, pattern, found):
 
 
 class Operator:
-    """Runs `quorate` against the released program `operated`."""
+    """Runs `quorate` against the `ports` of a service, with the secret in `directory`."""
 
-    def __init__(self, quorate, service, directory):
-        self.quorate, self.service, self.ports = quorate, service, json.loads(service.stdout.readline())
+    def __init__(self, quorate, ports, directory, service=None):
+        self.quorate, self.service, self.ports = quorate, service, ports
         self.environment = {name: value for name, value in os.environ.items() if not name.startswith("QUORATE_")}
         self.variables = {"QUORATE_ENDPOINTS": ",".join(self.ports["endpoints"]), "QUORATE_SECRET_FILE": directory / "secret"}
 
@@ -85,12 +119,33 @@ class Operator:
 
 @contextlib.contextmanager
 def operating(quorate, operated, directory):
-    (directory / "secret").write_text("known to the operators of this check\n")
+    """Operates a released program that prints its ports."""
+    (directory / "secret").write_text(SECRET)
     with subprocess.Popen([operated, "serve", directory], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as service:
         try:
-            yield Operator(quorate, service, directory)
+            yield Operator(quorate, json.loads(service.stdout.readline()), directory, service)
         finally:
             service.kill()
+
+
+@contextlib.contextmanager
+def operating_kv(quorate, kv, directory, *flags, ids=(1, 2, 3)):
+    """Operates members of kv, each in a zone of its own. Yields the operator and the cluster, once the members serve."""
+    (directory / "secret").write_text(SECRET)
+    with Processes() as processes:
+        cluster = Cluster(processes, kv, directory, ["--client-admin-secret-file", directory / "secret", *flags], ids)
+        for id in ids:
+            cluster.start(id, ["--zone", f"zone-{id}"])
+        for id in ids:
+            cluster.connect(id).patiently("DBSIZE")
+        yield Operator(quorate, {"endpoints": [f"127.0.0.1:{port}" for port in cluster.sessions.values()]}, directory), cluster
+
+
+def page(address, path, password=None):
+    """The body of a response of the status page."""
+    request = Request(f"http://{address}{path}", headers={"Authorization": f"Bearer {password}"} if password else {})
+    with build_opener(ProxyHandler({})).open(request, timeout=PATIENCE) as response:
+        return response.read().decode()
 
 
 def status_and_credentials(operator, directory):
@@ -192,3 +247,190 @@ def write_backup(quorate, operated, directory):
 def open_backup(quorate, operated, directory, described):
     with operating(quorate, operated, directory) as operator:
         restore(operator, directory / described["file"], described)
+
+
+def bench(operator, directory):
+    def result(*names):
+        series = [{"name": name, "highest_per_second": (int, float, NONE), "steps": [BENCH_STEP]} for name in names]
+        return {"endpoint": str, "size_bytes": 16, "latency_bound_ms": 30_000, "complete": True, "series": series}
+
+    flags = ["--size", 16, "--duration", "0.5s", "--latency-bound", "30s", "--connections", 2]
+    operator.json(result(str, str), "bench", *flags, "--rates", 20, "--plot", directory / "plot.svg")
+    expect("the start of the plot", "<svg", (directory / "plot.svg").read_text()[:4])
+    operator.json(result(str), "bench", *flags, "--only", "reads", "--rate-min", 20, "--rate-max", 20)
+
+
+def health_and_bench(quorate, kv):
+    flags = ["--engine", "raft", "--preferred-zone", "zone-2"]
+    with tempfile.TemporaryDirectory(prefix="released-") as directory, \
+            operating_kv(quorate, kv, Path(directory), *flags) as (operator, cluster):
+        # The machine may have problems of its own, such as little free space. So `--check` must only agree with the JSON.
+        def check_agrees():
+            status = operator.json([{"status": {**HEALTH, "leader": "2"}}] * 3, "status")[0]["status"]
+            operator.text("status", "--check", code=3 if status["problems"] else 0)
+
+        wait_for("the health of all members, and a leader in the preferred zone", check_agrees)
+        operator.json(DONE, "wait", 3, "--timeout", "1m")
+        bench(operator, Path(directory))
+
+        def member_is_unreachable():
+            status = operator.json([{"status": {"state": "degraded", "failures_tolerated": 0}}], "status", "-e", endpoint)[0]["status"]
+            problems = [problem for problem in status["problems"] if problem["kind"] == "member_unreachable"]
+            match("the problems: $", [{**PROBLEM, "severity": "warning", "node": "3"}], problems)
+            match("a remedy: $", {"when": str, "command": (str, NONE)}, problems[0]["remedies"][0])
+            match("the member: $", {"responds": False, "version": None, "data_bytes": None}, status["members"][2])
+
+        endpoint = operator.ports["endpoints"][1]
+        cluster.processes.stop(cluster.members[3])
+        wait_for("the problem of a stopped member", member_is_unreachable)
+        operator.text("status", "--check", code=3)
+        operator.json(FAILED, "wait", 1, "--timeout", "0.5s", code=1)
+        operator.json(FAILED, "wait", "--timeout", "0.5s", code=1)
+
+
+def expect_saved(quorate, kv, directory, *flags):
+    """The directory of node 1 starts, and has the key `saved`."""
+    with operating_kv(quorate, kv, directory, *flags, ids=(1,)) as (_, cluster):
+        expect(f"the key in {directory.name}", "yes", cluster.connect(1).patiently("GET", "saved"))
+
+
+def save(quorate, kv, directory):
+    """Writes the directory of a single member, and its backup. Returns the operator."""
+    with operating_kv(quorate, kv, directory, "--engine", "raft", ids=(1,)) as (operator, cluster):
+        expect("SET", "OK", cluster.connect(1).patiently("SET", "saved", "yes"))
+        with open(directory / "backup", "wb") as file:
+            ran = subprocess.run([quorate, "--json", "backup", "-"], stdout=file, stderr=subprocess.PIPE, timeout=PATIENCE,
+                                 env={**operator.environment, **operator.variables})
+        match("quorate backup -: $", {**BACKUP, "cluster": "kv"}, json.loads(ran.stderr))
+        cluster.stop()
+    return operator
+
+
+def restore_and_recover(quorate, kv):
+    def new(name, engine, id="1", members=("1",)):
+        return {"new": {"cluster": name, "node": id, "initial_members": list(members), "engine": engine, "log_directory": str,
+                        "state_directory": None}}
+
+    with tempfile.TemporaryDirectory(prefix="released-") as directory:
+        directory = Path(directory)
+        operator, backup = save(quorate, kv, directory), directory / "backup"
+        for name in ("restored", "recovered"):
+            (directory / name).mkdir()
+        for words in (["backup", "--check", "-"], ["restore", "-", "--new-cluster", "piped", "--into", directory / "piped"]):
+            ran = subprocess.run([quorate, "--json", *words], input=backup.read_bytes(), stdout=subprocess.PIPE, env=operator.environment,
+                                 timeout=PATIENCE)
+            match(f"quorate {words[0]} with standard input: $", {**BACKUP, "cluster": "kv"}, json.loads(ran.stdout))
+
+        restore = ["restore", backup, "--new-cluster", "restored", "--into"]
+        operator.json(FAILED, *restore, directory / "refused", "--cluster", "another", code=1)
+        operator.json(new("restored", "paxos", "2", "123"), *restore, directory / "second", "--engine", "paxos", "--id", 2,
+                      "--initial-members", "1,2,3")
+        operator.json(new("restored", "multi-paxos"), *restore, directory / "restored/node-1", "--engine", "multi-paxos")
+        expect_saved(quorate, kv, directory / "restored", "--cluster", "restored", "--engine", "multi-paxos")
+
+        store = operator.json(SURVIVOR, "recover", directory / "node-1")["store"]
+        recover = ["recover", directory / "node-1", "--new-cluster", "recovered", "--into", directory / "recovered/node-1"]
+        operator.json(FAILED, *recover, "--accept-loss-of", "0" * len(store), code=1)
+        operator.json(FAILED, *recover, "--accept-loss-of", store, "--state", directory / "none", "--state-into", directory / "state", code=1)
+        operator.json({**SURVIVOR, **new("recovered", "raft")}, *recover, "--accept-loss-of", store)
+        expect_saved(quorate, kv, directory / "recovered", "--cluster", "recovered")
+
+
+def repairs(quorate, log_tool, kv):
+    """The repairs of `quorate log`, and the same repairs of `quorate-log`."""
+    with tempfile.TemporaryDirectory(prefix="released-") as directory:
+        directory = Path(directory)
+        operator = save(quorate, kv, directory)
+        store = operator.json(VERIFIED, "log", "verify", directory / "node-1")["store"]
+        for tool, prefix in ((operator, ["log"]), (Operator(log_tool, operator.ports, directory), [])):
+            def repair(is_changed, *words):
+                match(f"{words[0]}: $", {"changed": is_changed, "text": str}, json.loads(tool.text(*prefix, *words, "--json")))
+
+            def damaged_copy(name):
+                copy = directory / f"{name}-{len(prefix)}"
+                subprocess.run(["cp", "-R", "--sparse=always", directory / "node-1", copy], check=True)
+                tool.text(*prefix, "verify", copy, code=1)
+                repair(True, "accept-moved", copy)
+                repair(False, "accept-moved", copy)
+                repair(False, "quarantine", copy)
+                with open(min(copy.glob("*.wal")), "r+b") as segment:
+                    segment.seek(segment.read(1 << 20).index(b"saved"))
+                    segment.write(b"SAVED")
+                tool.text(*prefix, "verify", copy, code=1)
+                return copy
+
+            quarantined = damaged_copy("quarantined")
+            repair(True, "quarantine", quarantined)
+            expect("whether files are set aside", True, any(quarantined.glob("*.aside")))
+            truncated = damaged_copy("truncated")
+            repair(True, "truncate", truncated, "--accept-loss-of", store)
+            operator.json(VERIFIED, "log", "verify", truncated)
+
+
+def partition_table(operator):
+    def groups(*flags):
+        return [each["group"] for each in operator.json({}, "partitions", *flags)["partitions"]]
+
+    table = wait_for("healthy partitions", lambda: operator.json(PARTITIONS, "partitions", "--check", "--all", "--sort", "key"))
+    lower, upper = (each["group"] for each in table["partitions"])
+    expect("the selected partitions", [[upper], [lower], [], [lower, upper], [lower, upper]], [
+        groups("--key", "zoe"), groups("--hex", "--key", "61"), groups("--problems"),
+        sorted(groups("--host", 2, "--sort", "size")), sorted(groups("--sort", "load"))])
+    address = operator.ports["page"]
+    wait_for("/partitions.json", lambda: match("/partitions.json: $", PARTITIONS, json.loads(page(address, "/partitions.json"))))
+    match("/status.json: $", {"has_partitions": True}, json.loads(page(address, "/status.json")))
+    expect("whether /metrics has the partitions", True, 'quorate_partitions{' in page(address, "/metrics"))
+    return lower
+
+
+def partition_changes(operator, group):
+    operator.json(DONE, "partitions", "split", "\\x67")
+    operator.json(DONE, "partitions", "split", "--hex", "74")
+    operator.json(DONE, "partitions", "wait", "--timeout", "1m")
+    operator.json({"partitions": [{"start_hex": start} for start in ("", "67", "6d", "74")]}, "partitions", "--sort", "key")
+    operator.json(DONE, "partitions", "add-host", 4, "host-4:7000")
+    operator.json(DONE, "partitions", "move", group, 3, 4)
+    wait_for("a transfer", lambda: operator.json(DONE, "partitions", "transfer", group, 4))
+    operator.json({"partitions": [{"group": group}]}, "partitions", "--host", 4)
+    operator.json(DONE, "partitions", "drain", 4)
+    moves = [{"group": group, "from": "4", "to": "3"}]
+    operator.json({"moves": moves, "has_run": False}, "partitions", "plan")
+    operator.json({"moves": moves, "has_run": True}, "partitions", "plan", "--run")
+    operator.json(DONE, "partitions", "remove-host", 4, "--yes")
+    operator.json(DONE, "wait", 2, "--timeout", "1m")
+
+
+def partition_backup(operator, file):
+    operator.json(TABLE_BACKUP, "partitions", "backup", file)
+    operator.json(FAILED, "partitions", "backup", file, code=1)
+    described = operator.json(TABLE_BACKUP, "partitions", "backup", file, "--overwrite")
+    operator.json(described, "partitions", "backup", file, "--check")
+    operator.json(FAILED, "partitions", "restore", file, code=1)
+    operator.json(described, "partitions", "restore", file, "-e", operator.ports["empty"])
+    operator.json(FAILED, "partitions", "restore", file, "--abort", "--yes", "-e", operator.ports["empty"], code=1)
+
+
+def partition_recovery(operator):
+    operator.json(LOCKS, "partitions", "locks")
+    operator.json(LOCKS, "partitions", "locks", "--resolve")
+    for id in ("2\n", "3\n"):
+        operator.service.stdin.write(id)
+        operator.service.stdin.flush()
+        expect("the stopped host", id, operator.service.stdout.readline())
+    operator.text("partitions", "--check", code=3)
+    partition = {"keys": str, "group": int, "source": {"host": "1", "last_index": int, "committed_index": int}}
+    plan = {"lost": ["2", "3"], "map": {"epoch": int}, "partitions": [partition] * 4, "is_unfinished": False, "locks": {"locks": []}}
+    operator.json(FAILED, "partitions", "recover", "--lost", "2,3", code=1)
+    printed = operator.text("--json", "partitions", "recover", "--lost", "2,3", "--yes").splitlines()
+    match("quorate partitions recover: $", [plan, DONE], list(map(json.loads, printed)))
+    operator.json(DONE, "partitions", "replace-host", 2, 5, "host-5:7000", "--yes")
+    operator.json({"hosts": [{"host": id} for id in "135"]}, "partitions")
+
+
+def partitions(quorate, remote_table):
+    with tempfile.TemporaryDirectory(prefix="released-") as directory, operating(quorate, remote_table, Path(directory)) as operator:
+        partition_changes(operator, partition_table(operator))
+        partition_backup(operator, Path(directory) / "backup")
+        partition_recovery(operator)
+        operator.service.stdin.close()
+        expect("the exit code of the service, which checks its data", 0, operator.service.wait(PATIENCE))

@@ -1,8 +1,10 @@
 """The released flags, data directories and snapshot files of `quorate-etcd`."""
 
+import contextlib
 import http.client
 import json
 import os
+import shutil
 import socket
 import ssl
 import subprocess
@@ -33,7 +35,13 @@ IGNORED_SWITCHES = """
     peer-skip-client-san-verification peer-client-cert-auth""".split()
 # Switches that are accepted only if they are off.
 OFF = "auto-tls peer-auto-tls socket-reuse-port enable-v2 enable-grpc-gateway unsafe-no-fsync force-new-cluster".split()
-ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("ETCD_")}
+# Series of etcd's alert rules and dashboard, and of the health model.
+SERIES = """
+    etcd_server_is_leader etcd_server_leader_changes_seen_total etcd_server_proposals_committed_total etcd_server_proposals_failed_total
+    etcd_mvcc_db_total_size_in_bytes etcd_mvcc_db_total_size_in_use_in_bytes etcd_disk_wal_fsync_duration_seconds
+    etcd_disk_backend_commit_duration_seconds etcd_network_client_grpc_received_bytes_total grpc_server_handled_total
+    process_resident_memory_bytes quorate_problems""".split()
+ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith(("ETCD_", "NOTIFY_SOCKET"))}
 
 
 class Members:
@@ -68,12 +76,18 @@ class Members:
 
 
 def get(port, path, tls=None):
+    return exchange(port, path, tls)[1]
+
+
+def exchange(port, path, tls=None, body=None, headers=None):
+    """The response to a GET, or to a POST of `body` as JSON, and the text of that response."""
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=PATIENCE)
     try:
         if tls:
             connection.sock = tls.wrap_socket(socket.create_connection(("127.0.0.1", port), PATIENCE), server_hostname="node-1.released.quorate")
-        connection.request("GET", path)
-        return connection.getresponse().read().decode()
+        connection.request("POST" if body else "GET", path, json.dumps(body) if body else None, headers or {})
+        response = connection.getresponse()
+        return response, response.read().decode()
     finally:
         connection.close()
 
@@ -242,3 +256,140 @@ def flags(program):
         expect("whether the log is in ETCD_DATA_DIR", True, (data / "log" / "IDENTITY").exists())
     version = subprocess.run([program, "--version"], capture_output=True, text=True, timeout=PATIENCE).stdout
     expect(f"whether {version!r} names the version of etcd", True, "speaks as etcd 3." in version)
+
+
+def put_of(key, value=""):
+    """A request of the JSON gateway."""
+    return {"key": b64encode(key.encode()).decode(), "value": b64encode(value.encode()).decode()}
+
+
+def gateway_and_limits(port):
+    def status(path, body=None, **headers):
+        return exchange(port, path, body=body, headers=headers)[0].status
+
+    response, text = exchange(port, "/v3/kv/put", body=put_of("key", "value"), headers={"Origin": "http://page.example"})
+    expect("the revision of a put", "2", json.loads(text)["header"]["revision"])
+    expect("the allowed origin", "http://page.example", response.getheader("Access-Control-Allow-Origin"))
+    found = json.loads(exchange(port, "/v3/kv/range", body={"key": put_of("key")["key"]})[1])["kvs"]
+    expect("the value", [put_of("key", "value")["value"]], [pair["value"] for pair in found])
+    expect("the status for another host", 421, status("/v3/kv/put", put_of("key"), Host="other.example"))
+    transactions = [{"success": [{"request_put": put_of(key)} for key in keys]} for keys in ("ab", "abc")]
+    expect("the statuses around --max-txn-ops", [200, 400], [status("/v3/kv/txn", each) for each in transactions])
+    expect("the statuses around --max-request-bytes", [200, 400], [status("/v3/kv/put", put_of("key", "x" * size)) for size in (900, 1100)])
+
+    metrics = dict(line.rsplit(" ", 1) for line in get(port, "/metrics").splitlines() if line and not line.startswith("#"))
+    expect("the quota", 64 << 20, float(metrics["etcd_server_quota_backend_bytes"]))
+    expect("the missing series", [], [name for name in SERIES if not any(each.startswith(name) for each in metrics)])
+    expect("the status of an alarm", 200, status("/v3/maintenance/alarm", {"action": "ACTIVATE", "memberID": "1", "alarm": "NOSPACE"}))
+    paths = ["/health", "/health?exclude=NOSPACE", "/livez/serializable_read", "/readyz/linearizable_read", "/readyz?exclude=non_learner"]
+    expect("the health endpoints during an alarm", [503, 200, 200, 200, 200], list(map(status, paths)))
+
+
+def configuration_file(program):
+    """Starts a member with the flags that 0.1.2 has added or has given an effect, from a file."""
+    with tempfile.TemporaryDirectory(prefix="released-") as directory, Processes() as processes, \
+            socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+        directory, (grpc, plain, encrypted, peer, other_peer) = Path(directory), free_ports(5)
+        peer_url = f"https://127.0.0.1:{peer}"
+        (directory / "config.yaml").write_text(f"""
+            name: n1
+            data-dir: {directory}/data
+            wal-dir: {directory}/wal
+            listen-client-urls: http://127.0.0.1:{grpc},unix://{directory}/socket
+            listen-client-http-urls: http://127.0.0.1:{plain},https://127.0.0.1:{encrypted}
+            advertise-client-urls: http://127.0.0.1:{grpc}
+            listen-peer-urls: {peer_url},https://127.0.0.1:{other_peer}
+            initial-advertise-peer-urls: {peer_url}
+            initial-cluster: n1={peer_url}
+            zone: a
+            preferred-zone: a
+            leader-priority: 9
+            leader-placement: latency
+            quota-backend-bytes: 64Mi
+            max-txn-ops: 2
+            max-request-bytes: 1000
+            cors: http://page.example
+            host-whitelist: 127.0.0.1
+            auth-token: jwt,ttl=10m
+            log-format: json
+            tls-max-version: TLS1.2
+            client-transport-security:
+              auto-tls: true
+            peer-transport-security:
+              auto-tls: true
+            """)
+        systemd.bind(f"{directory}/systemd")
+        systemd.settimeout(PATIENCE)
+        member = processes.start(program, "--config-file", directory / "config.yaml", env={**ENVIRONMENT, "NOTIFY_SOCKET": directory / "systemd"})
+        wait_until_healthy(processes, member, lambda: get(plain, "/health"))
+        expect("the notification", True, b"READY=1" in systemd.recv(1024))
+        gateway_and_limits(plain)
+        expect("the keys over gRPC", 3, call(grpc, "KV/Range", ALL_KEYS).number(4))
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        tls.check_hostname, tls.verify_mode, tls.maximum_version = False, ssl.CERT_NONE, ssl.TLSVersion.TLSv1_2
+        expect("/livez with a generated certificate", "ok\n", get(encrypted, "/livez", tls))
+        expect("whether the Unix socket exists", True, (directory / "socket").is_socket())
+        expect("the exit code", 0, processes.stop(member))
+        expect("whether the log is in --wal-dir", True, (directory / "wal/log/IDENTITY").exists())
+        expect("whether a log line has a level", True, "level" in json.loads(processes.words_of(member).splitlines()[0]))
+
+
+def recovery(program):
+    """A member survives alone, its directory is moved, and its snapshot is restored with the flags of `etcdutl`."""
+    with tempfile.TemporaryDirectory(prefix="released-") as directory, Processes() as processes:
+        directory = Path(directory)
+
+        def serve(members, *flags):
+            """Starts the first member, and returns its process."""
+            member = processes.start(program, *next(members.flags()), *flags, env=ENVIRONMENT)
+            wait_until_healthy(processes, member, lambda: get(members.ports[0], "/health"))
+            expect(f"the key after a start with {flags}", "yes", call(members.ports[0], "KV/Range", {1: "saved"}).messages(2)[0].text(5))
+            return member
+
+        members = Members(processes, program, directory / "cluster", "raft", [f"127.0.0.1:{port}" for port in free_ports(2)])
+        port = members.ports[0]
+        with members:
+            call(port, "KV/Put", {1: "saved", 2: "yes"})
+        survivor = serve(members, "--force-new-cluster")
+        expect("the members", ["n1"], [each.text(2) for each in call(port, "Cluster/MemberList", {}).messages(2)])
+        pieces = stream(port, "Maintenance/Snapshot", {})
+        (directory / "snapshot.db").write_bytes(b"".join(blob for piece in pieces for blob in piece.all(3)))
+        expect("the exit code", 0, processes.stop(survivor))
+
+        (directory / "cluster/n1").rename(directory / "original")
+        shutil.copytree(directory / "original", directory / "cluster/n1", ignore=shutil.ignore_patterns("*.new", "log.old"))
+        for flag in ("--accept-moved-data", "--rejoin-if-damaged"):
+            expect("the exit code", 0, processes.stop(serve(members, flag)))
+
+        restored = alone(processes, program, directory / "restored", "raft")
+        (directory / "restored/n1").mkdir(parents=True)
+        words = [program, "snapshot", "restore", directory / "snapshot.db", "--skip-hash-check", "--bump-revision", "1000", "--mark-compacted"]
+        ran = subprocess.run([*words, *next(restored.flags())], capture_output=True, text=True, env=ENVIRONMENT, timeout=PATIENCE)
+        expect(f"the exit code of snapshot restore, which printed {ran.stderr!r},", 0, ran.returncode)
+        serve(restored)
+        expect("the bumped revision", 1002, call(restored.ports[0], "KV/Range", ALL_KEYS).messages(1)[0].number(3))
+        expect("a read before the bumped revision", [], stream(restored.ports[0], "KV/Range", {**ALL_KEYS, 4: 2}))
+
+
+def allowed_names(program):
+    """A member admits only the client certificates with the allowed names."""
+    files = {"cert-file": "node-1.pem", "key-file": "node-1.key", "trusted-ca-file": "authority.pem"}
+    for kind, allowed in (("cn", "node-2"), ("hostname", "node-2.released.quorate")):
+        with tempfile.TemporaryDirectory(prefix="released-") as directory, Processes() as processes:
+            client, peer = free_ports(2)
+            member = processes.start(
+                program, "--data-dir", f"{directory}/data", "--listen-client-urls", f"https://127.0.0.1:{client}",
+                "--listen-peer-urls", f"https://127.0.0.1:{peer}", "--client-cert-auth", f"--client-cert-allowed-{kind}", allowed,
+                f"--peer-cert-allowed-{kind}", allowed.replace("2", "1"), "--peer-client-cert-file", CERTIFICATES / "node-1.pem",
+                "--peer-client-key-file", CERTIFICATES / "node-1.key",
+                *(f"--{side}{flag}={CERTIFICATES / file}" for side in ("", "peer-") for flag, file in files.items()), env=ENVIRONMENT)
+
+            def health_for(name):
+                tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+                tls.load_verify_locations(CERTIFICATES / "authority.pem")
+                tls.load_cert_chain(CERTIFICATES / f"{name}.pem", CERTIFICATES / f"{name}.key")
+                return get(client, "/health", tls)
+
+            wait_until_healthy(processes, member, lambda: health_for("node-2"))
+            with contextlib.suppress(OSError):
+                raise RuntimeError(f"a client without the allowed {kind} has got {health_for('node-3')!r}")

@@ -82,7 +82,7 @@ class Cluster:
         shutil.rmtree(self.directory / f"n{id}")
 
 
-def rolling(old, new, engine, bootstrap):
+def rolling(old, new, engine, bootstrap, is_0_1_1):
     with tempfile.TemporaryDirectory(prefix="released-") as directory, Processes() as processes:
         cluster, token = Cluster(processes, Path(directory), engine), "--initial-cluster-token=upgraded"
         for id in MEMBERS:
@@ -94,7 +94,7 @@ def rolling(old, new, engine, bootstrap):
         for writer in writers:
             writer.start()
         try:
-            upgrade(cluster, old, new, token, writers)
+            upgrade(cluster, old, new, token, writers, is_0_1_1)
         finally:
             for writer in writers:
                 writer.stopped.set()
@@ -107,30 +107,32 @@ def rolling(old, new, engine, bootstrap):
         call(cluster.client[3], "KV/Put", {1: "before/later"}, log_in(cluster.client[2], "before"))
 
 
-def upgrade(cluster, old, new, token, writers):
+def upgrade(cluster, old, new, token, writers, is_0_1_1):
+    """A member of 0.1.1 cannot report the token, derives the IDs of added members, and keeps running after its removal."""
+
     def writes_continue():
         for writer, before in [(writer, writer.acknowledged) for writer in writers]:
             wait_for(f"a write of {writer.key}", lambda: expect("progress", True, writer.acknowledged > before))
 
     changes_members = cluster.engine != "paxos"
+    token_if_needed = [token] if is_0_1_1 else []
     if changes_members:
-        # A released member cannot report the token.
-        cluster.add(2, 4, new, token)
+        cluster.add(2, 4, new, *token_if_needed)
         cluster.remove(2, 4, exits=True)
     for id, program, how in [(1, new, signal.SIGTERM), (2, new, signal.SIGKILL), (2, old, signal.SIGKILL), (2, new, signal.SIGTERM)]:
         writes_continue()
         cluster.restart(id, program, how)
     if changes_members:
-        derived = cluster.add(1, 4, old, token)
-        cluster.remove(1, 4, exits=False)
-        expect("the ID of a member that is added beside a released member", derived, cluster.add(3, 4, new))
+        first_id = cluster.add(1, 4, old, *token_if_needed)
+        cluster.remove(1, 4, exits=not is_0_1_1)
+        expect("whether a member that is added beside a released member has its old ID", is_0_1_1, cluster.add(3, 4, new) == first_id)
         cluster.remove(3, 4, exits=True)
     cluster.restart(3, new)
     writes_continue()
-    # The cluster gets an internal ID once all members are upgraded. A restart must not change the ID that clients see.
+    # A cluster of 0.1.1 gets an internal ID once all members are upgraded. A restart must not change the ID that clients see.
     cluster.restart(1, new)
     if changes_members:
-        expect("whether a replaced member has its old ID", False, cluster.add(3, 4, new) == derived)
+        expect("whether a replaced member has its old ID", False, cluster.add(3, 4, new) == first_id)
     writes_continue()
 
 

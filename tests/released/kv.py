@@ -1,11 +1,15 @@
 """The released flags, commands and data directories of `kv`."""
 
+import json
 import re
+import signal
 import subprocess
 import tempfile
 from pathlib import Path
+from urllib.error import HTTPError
 
-from common import CERTIFICATES, PATIENCE, Cluster, Processes, Redis, free_ports
+import cli
+from common import CERTIFICATES, PATIENCE, Cluster, Processes, Redis, expect, free_ports, wait_for
 
 
 def same(words, expected, found):
@@ -37,6 +41,18 @@ def open_directory(kv, folder, engine, answers):
                 same(words, expected, connection.patiently(*words))
         same(["SET", "later", "1"], "OK", connections[1].patiently("SET", "later", "1"))
         cluster.stop()
+
+
+def open_zones(kv, quorate, folder, expected):
+    """A cluster keeps its ID and its keys. Its log has labels, a timer, and writes of `quorate bench`."""
+    with cli.operating_kv(quorate, kv, folder, "--accept-moved-data") as (operator, cluster):
+        members = [{"zone": f"zone-{id}"} for id in cluster.client]
+        status = {"cluster_id": expected["cluster_id"], "engine": expected["engine"], "members": members}
+        wait_for("the status of all members", lambda: operator.json([{"status": status}] * 3, "status"))
+        for connection in map(cluster.connect, cluster.client):
+            for words, answer in expected["answers"]:
+                same(words, answer, connection.patiently(*words))
+        same(["SET", "later", "1"], "OK", connection.patiently("SET", "later", "1"))
 
 
 def start_local(processes, kv, folder, *flags):
@@ -115,3 +131,76 @@ def by_itself(kv):
             "--founder", 1, "--founders", 1)
         cluster.start(1)
         same(["GET", "saved"], "yes", cluster.connect(1).patiently("GET", "saved"))
+
+
+def credentials(kv, quorate):
+    """The flags that 0.1.2 has added to `kv node`, its status page, its log in JSON, and the reload on SIGHUP."""
+    with tempfile.TemporaryDirectory(prefix="released-") as folder, Processes() as processes:
+        folder, (http, tls) = Path(folder), free_ports(2)
+        for name in ("secret", "writer", "page"):
+            (folder / name).write_text(f"the first {name} of this check\n")
+        files = {"cert": "node-1.pem", "key": "node-1.key"}
+        cluster = Cluster(processes, kv, folder, [
+            "--engine", "raft", "--zone", "a", "--leader-priority", 9, "--leader-placement", "latency", "--log-format", "json",
+            "--scrub-rate", "1Mi", "--scrub-interval", "1h30m", "--election-timeout-ms", "1.5s", "--http", f"127.0.0.1:{http}",
+            "--http-password-file", folder / "page", "--client-read-secret-file", folder / "secret",
+            "--client-secret-file", folder / "writer", "--tls-listen", f"127.0.0.1:{tls}", "--tls-verify-hosts",
+            "--tls-ca", CERTIFICATES / "authority.pem", "--client-tls-issuer", CERTIFICATES / "authority.pem",
+            *(f"--{side}tls-{flag}={CERTIFICATES / file}" for side in ("", "client-") for flag, file in files.items()),
+        ], ids=(1,))
+        cluster.start(1)
+        cluster.connect(1).patiently("DBSIZE")
+        address, endpoint = f"127.0.0.1:{http}", f"127.0.0.1:{cluster.sessions[1]}"
+        reader = cli.Operator(quorate, {"endpoints": [endpoint]}, folder)
+        reader.variables.update(QUORATE_TLS_CA=CERTIFICATES / "authority.pem", QUORATE_TLS_SERVER_NAME="node-1.released.quorate")
+        wait_for("the client port", lambda: reader.json([{"status": {"ready": True}}], "status"))
+        reader.json(cli.FAILED, "snapshot", code=1)
+
+        def is_refused(password):
+            try:
+                status = json.loads(cli.page(address, "/status.json", password))
+            except HTTPError as error:
+                expect("the status of a refusal", 401, error.code)
+                return True
+            cli.match("/status.json: $", {"cluster_id": str, "checked_at_ms": int, "members": [cli.MEMBER_HEALTH]}, status)
+            return False
+
+        passwords = [f"the {which} page of this check" for which in ("first", "second", "third")]
+        wait_for("the page", lambda: expect("the refused passwords", [False, True, True], list(map(is_refused, passwords))))
+        expect("whether /metrics has the problems", True, "quorate_problems{" in cli.page(address, "/metrics", passwords[0]))
+        (folder / "page").write_text(f"{passwords[1]}\naccept: {passwords[2]}\n")
+        (folder / "secret").write_text("the second secret of this check\n")
+        cluster.members[1].send_signal(signal.SIGHUP)
+        wait_for("the reload", lambda: expect("the refused passwords", [True, False, False], list(map(is_refused, passwords))))
+        wait_for("the new secret", lambda: reader.json([{"status": {"ready": True}}], "status"))
+        same(["kv ended well"], [0], cluster.stop())
+        lines = [json.loads(line) for line in processes.words_of(cluster.members[1]).splitlines() if line.startswith("{")]
+        cli.match("the first line of the log: $", [{"timestamp": str, "level": str}], lines[:1])
+
+
+def discovery(kv, quorate):
+    """Empty machines wait for a restored machine, and join it. A machine that stops leaves the cluster."""
+    with tempfile.TemporaryDirectory(prefix="released-") as folder, Processes() as processes:
+        folder, (peers, clients, pages) = Path(folder), (free_ports(2) for _ in range(3))
+        operator = cli.save(quorate, kv, folder)
+        operator.text("restore", folder / "backup", "--new-cluster", "found", "--into", folder / "machine-0")
+
+        def start(number):
+            return processes.start(
+                kv, "node", "--engine", "raft", "--cluster", "found", "--data", folder / f"machine-{number}", "--secret-file", folder / "secret",
+                "--seeds", ", ".join(f"127.0.0.1:{port}" for port in peers), "--expect", 1, "--voters", 1, "--no-bootstrap",
+                "--leave-on-stop", "--no-follow-moves", "--peer-listen", f"127.0.0.1:{peers[number]}",
+                "--listen", f"127.0.0.1:{clients[number]}", "--http", f"127.0.0.1:{pages[number]}")
+
+        def expect_members(*roles):
+            status = json.loads(cli.page(f"127.0.0.1:{pages[0]}", "/status.json"))
+            expect("the roles of the members", list(roles), sorted(member["role"] for member in status.get("members", [])))
+
+        standby = start(1)
+        waiting = wait_for("the page of a waiting machine", lambda: json.loads(cli.page(f"127.0.0.1:{pages[1]}", "/status.json")))
+        cli.match("/status.json of a waiting machine: $", {"state": "waiting", "cluster": "found", "ready": False, "waiting_for": str}, waiting)
+        start(0)
+        wait_for("the standby", lambda: expect_members("leader", "learner"))
+        same(["GET", "saved"], "yes", Redis(clients[1]).patiently("GET", "saved"))
+        same(["the standby ended well"], 0, processes.stop(standby))
+        wait_for("the removal of the standby", lambda: expect_members("leader"))

@@ -1,4 +1,4 @@
-"""A rolling upgrade of a partitioned table under load: hosts of the last release and of this checkout in one cluster."""
+"""A rolling upgrade of a partitioned table under load: hosts of a release and of this checkout in one cluster."""
 
 import signal
 import socket
@@ -43,7 +43,7 @@ class Appender(Writer):
             self.outcomes[self.number] = "unknown"
         if self.outcomes[self.number] == "acknowledged":
             self.acknowledged += 1
-            # Transactions queue for a key only once all hosts are upgraded. Until then, a writer without pauses starves the other writers.
+            # Beside a host of 0.1.1, transactions do not queue for a key. Then a writer without pauses starves the other writers.
             self.stopped.wait(min(1, 3 * (time.monotonic() - began)))
 
     def check(self, id, stored):
@@ -61,10 +61,11 @@ def check_lists(id, port, writers):
         writer.check(id, stored)
 
 
-def rolling(old, new, engine, bootstrap):
-    """Upgrades the hosts one at a time. Both versions request splits, and a host is rolled back before the last host is upgraded."""
+def rolling(old, new, engine, bootstrap, has_clients):
+    """Upgrades the hosts one at a time. Both versions request splits, and a host is rolled back before the last host is upgraded.
+    With `has_clients`, each host also has a client port, and is a remote client of the other hosts."""
     with tempfile.TemporaryDirectory(prefix="released-") as directory, Processes() as processes:
-        ports, hosts = free_ports(2 * len(HOSTS)), {}
+        ports, hosts = free_ports((3 if has_clients else 2) * len(HOSTS)), {}
         client = dict(zip(HOSTS, ports))
 
         def start(id, program):
@@ -83,12 +84,15 @@ def rolling(old, new, engine, bootstrap):
         for id in HOSTS:
             start(id, new if id in BOOTSTRAPS[bootstrap] else old)
         writers = [Appender(id, client[id]) for id in HOSTS]
-        with Load(writers) as load:
+        # A host with a client alternates between its own table and its remote table, so two writes reach both.
+        with Load(writers, 2 if has_clients else 5) as load:
             load.wait_for_progress("after the bootstrap")
             restart(1, new)
             split(1, "i")
             restart(2, new)
             split(3, "x")
+            for id in HOSTS if has_clients else ():
+                wait_for(f"a healthy cluster, as host {id} sees it", lambda: expect("the report", "3 3 3", ask(client[id], "report")))
             restart(1, old)
             restart(1, new)
             restart(3, new)

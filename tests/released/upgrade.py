@@ -1,4 +1,4 @@
-"""A rolling upgrade of kv under load: members of the last release and of this checkout in one cluster."""
+"""A rolling upgrade of kv under load: members of a release and of this checkout in one cluster."""
 
 import re
 import signal
@@ -88,10 +88,10 @@ class Counter(Writer):
 
 
 class Load:
-    """Writers that run until this block ends."""
+    """Writers that run until this block ends. A writer has made progress after `step` more acknowledged writes."""
 
-    def __init__(self, writers):
-        self.writers = writers
+    def __init__(self, writers, step=5):
+        self.writers, self.step = writers, step
 
     def __enter__(self):
         for writer in self.writers:
@@ -109,8 +109,8 @@ class Load:
                 writer.raise_error()
 
     def wait_for_progress(self, when, without=None):
-        """Waits until each writer, except that of the key `without`, has 5 more acknowledged writes."""
-        goals = [(writer, writer.acknowledged + 5) for writer in self.writers if writer.key != without]
+        """Waits until each writer, except that of the key `without`, has made progress."""
+        goals = [(writer, writer.acknowledged + self.step) for writer in self.writers if writer.key != without]
         end = time.monotonic() + PATIENCE
         for writer, goal in goals:
             while writer.acknowledged < goal:
