@@ -79,12 +79,14 @@ impl Process {
         self.wait_for_output("")
     }
 
-    /// Waits for a line of the standard output that contains `text`, and returns the first such line.
+    /// Waits for a line of the standard output that contains `text`, and returns the first such
+    /// line.
     pub fn wait_for_output(&self, text: &str) -> String {
         self.wait_for_line("stdout", text)
     }
 
-    /// Waits for a line of the standard error that contains `text`, and returns the first such line.
+    /// Waits for a line of the standard error that contains `text`, and returns the first such
+    /// line.
     pub fn wait_for_log(&self, text: &str) -> String {
         self.wait_for_line("stderr", text)
     }
@@ -112,7 +114,8 @@ impl Process {
         eventually_blocking("the process to exit", || self.exit_status())
     }
 
-    /// Sends a signal, given as an argument of `kill` such as `-TERM`, unless the process has exited.
+    /// Sends a signal, given as an argument of `kill` such as `-TERM`, unless the process has
+    /// exited.
     pub fn signal(&self, signal: &str) {
         // The lock keeps other threads from reaping the process, whose ID could then be reused.
         let mut child = self.child();
@@ -143,7 +146,8 @@ impl Drop for Process {
     }
 }
 
-/// Sends SIGKILL to all `processes` before it waits for any, so that they end almost simultaneously.
+/// Sends SIGKILL to all `processes` before it waits for any, so that they end almost
+/// simultaneously.
 pub fn kill_all<'a>(processes: impl IntoIterator<Item = &'a Process>) {
     let mut children: Vec<_> = processes.into_iter().map(Process::child).collect();
     // Errors are ignored, because this runs in destructors. Neither call fails for a child.

@@ -40,8 +40,8 @@ impl Default for ProcessCluster {
 }
 
 impl ProcessCluster {
-    /// Returns a cluster whose members have these IP addresses. The caller starts each member in the
-    /// network namespace that has its address.
+    /// Returns a cluster whose members have these IP addresses. The caller starts each member in
+    /// the network namespace that has its address.
     pub fn in_namespaces(hosts: impl IntoIterator<Item = (u64, IpAddr)>) -> Self {
         Self {
             running: BTreeMap::new(),
@@ -73,7 +73,8 @@ impl ProcessCluster {
         self.path(&id.to_string())
     }
 
-    /// Returns the port of a member that has this `name`, such as "peer". The port survives restarts.
+    /// Returns the port of a member that has this `name`, such as "peer". The port survives
+    /// restarts.
     pub fn port(&self, id: u64, name: &str) -> u16 {
         let mut ports = self.ports.lock().unwrap_or_else(PoisonError::into_inner);
         let count = ports.len() as u16;
@@ -106,8 +107,9 @@ impl ProcessCluster {
         ids.into_iter().map(|id| format!("{id}={}", self.address(id, name))).collect::<Vec<_>>().join(",")
     }
 
-    /// Replaces the placeholders in `text` for a member: `{id}`, `{host}`, `{dir}` for the directory,
-    /// and `{data}` for the data directory. Any other `{name}` stands for that [`port`](Self::port).
+    /// Replaces the placeholders in `text` for a member: `{id}`, `{host}`, `{dir}` for the
+    /// directory, and `{data}` for the data directory. Any other `{name}` stands for that
+    /// [`port`](Self::port).
     pub fn expand(&self, id: u64, text: &str) -> String {
         let Some((before, rest)) = text.split_once('{') else { return text.to_owned() };
         let (name, after) = rest.split_once('}').expect("the placeholder is closed");
@@ -121,8 +123,8 @@ impl ProcessCluster {
         format!("{before}{value}{}", self.expand(id, after))
     }
 
-    /// Returns a command that runs in the directory. `arguments` are separated by whitespace, and are
-    /// [expanded](Self::expand) for the member `id`.
+    /// Returns a command that runs in the directory. `arguments` are separated by whitespace, and
+    /// are [expanded](Self::expand) for the member `id`.
     pub fn command_for(&self, id: u64, program: impl AsRef<Path>, arguments: &str) -> Command {
         let mut command = Command::new(program.as_ref());
         command.args(arguments.split_whitespace().map(|word| self.expand(id, word)));

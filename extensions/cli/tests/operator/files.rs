@@ -4,10 +4,11 @@ use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::os::unix::net::UnixListener;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate::backup::{BackupError, BackupUpload, RestoreListener};
 use quorate::client::{ClientAccess, Permission, Secret};
+use tests::wait::eventually_blocking;
 use tokio::io::{AsyncReadExt, copy, sink};
 
 use crate::{SECRET, cluster, quorate};
@@ -47,11 +48,11 @@ fn begin_backup(directory: &std::path::Path, endpoints: &str) -> (Child, String)
     let mut quorate = Command::new(env!("CARGO_BIN_EXE_quorate"));
     quorate.args(["--endpoint", endpoints, "backup", "counters"]).current_dir(directory);
     let mut quorate = quorate.stdin(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-    let begun = Instant::now();
-    while fs::read_dir(directory).unwrap().count() == before {
-        assert!(quorate.try_wait().unwrap().is_none() && begun.elapsed() < Duration::from_secs(60));
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    eventually_blocking("the temporary file", || {
+        let has_begun = fs::read_dir(directory).unwrap().count() != before;
+        assert!(has_begun || quorate.try_wait().unwrap().is_none(), "quorate has exited");
+        has_begun
+    });
     let names = fs::read_dir(directory).unwrap().map(|file| file.unwrap().file_name().into_string().unwrap());
     (quorate, names.max().unwrap())
 }

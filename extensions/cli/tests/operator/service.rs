@@ -1,4 +1,5 @@
-//! `quorate` against processes of the example `service`. The step `outside` runs `docs/operating.md`.
+//! `quorate` against processes of the example `service`. The step `outside` runs
+//! `docs/operating.md`.
 
 use std::fs::remove_file;
 use std::path::Path;

@@ -99,8 +99,8 @@ impl Cluster {
         self.launch(id, &mut command).wait_for_log(text);
     }
 
-    /// Waits until a member exits, and returns its exit code. Meanwhile the runtime closes connections
-    /// that the member waits for.
+    /// Waits until a member exits, and returns its exit code. Meanwhile the runtime closes
+    /// connections that the member waits for.
     pub(crate) async fn exit_code(&self, id: u64) -> Option<i32> {
         eventually("the member to exit", async || self.process(id).exit_status()).await.code()
     }

@@ -19,7 +19,8 @@ const FIRST_SEGMENT: &str = "0000000000000002.wal";
 
 /// Returns unstarted members that have a status page and a client port.
 fn unstarted(options: &[&str]) -> Cluster {
-    // Building the program may take minutes, during which the backoff of a failed snapshot would outgrow the timeouts.
+    // Building the program may take minutes, during which the backoff of a failed snapshot would
+    // outgrow the timeouts.
     operator_tool();
     let cluster =
         Cluster::unstarted(&[&OBSERVED[..], &["--client-admin-secret-file", "operator"], options].concat());

@@ -13,7 +13,8 @@ use crate::processes::Cluster;
 pub(crate) const OBSERVED: [&str; 4] = ["--http", "{host}:{page}", "--client-listen", "{host}:{client}"];
 
 impl Cluster {
-    /// Returns the response of the status page, with the password of `--requirepass` if that is set.
+    /// Returns the response of the status page, with the password of `--requirepass` if that is
+    /// set.
     pub(crate) fn page(&self, id: u64, path: &str) -> io::Result<String> {
         match self.password() {
             Some(password) => http::get_with_token(&self.address(id, "page"), path, password),
@@ -29,7 +30,8 @@ impl Cluster {
         })
     }
 
-    /// Returns the sum of the samples of the metric `name` that have `label`. Fails if there is none.
+    /// Returns the sum of the samples of the metric `name` that have `label`. Fails if there is
+    /// none.
     pub(crate) fn metric(&self, id: u64, name: &str, label: &str) -> Result<i64, String> {
         let metrics = self.page(id, "/metrics").map_err(|error| error.to_string())?;
         let start = format!("{name}{{");
@@ -38,7 +40,8 @@ impl Cluster {
         values.reduce(|sum, value| sum + value).ok_or_else(|| format!("{name} is missing: {metrics}"))
     }
 
-    /// Returns the command `quorate` for a member. The file `operator` has the secret, if it exists.
+    /// Returns the command `quorate` for a member. The file `operator` has the secret, if it
+    /// exists.
     pub(crate) fn operator(&self, id: u64) -> Command {
         let mut command = self.command_for(id, operator_tool(), "--endpoint {host}:{client}");
         if self.path("operator").exists() {
@@ -47,15 +50,16 @@ impl Cluster {
         command
     }
 
-    /// Runs `quorate` against a member. Returns all its output as one line, because lines may be wrapped.
+    /// Runs `quorate` against a member. Returns all its output as one line, because lines may be
+    /// wrapped.
     pub(crate) fn quorate(&self, id: u64, words: &[&str]) -> String {
         let output = run_to_end(self.operator(id).args(words));
         let bytes = [output.stdout, output.stderr].concat();
         String::from_utf8_lossy(&bytes).split_whitespace().collect::<Vec<_>>().join(" ")
     }
 
-    /// Checks that the metrics, the status page and `quorate status` all show a problem of `kind` that
-    /// says `words`, or that none shows the problem. Returns the output of `quorate status`.
+    /// Checks that the metrics, the status page and `quorate status` all show a problem of `kind`
+    /// that says `words`, or that none shows the problem. Returns the output of `quorate status`.
     pub(crate) fn check_problem(
         &self,
         id: u64,
@@ -80,7 +84,8 @@ impl Cluster {
         RERUN.until_blocking(&format!("{kind} to clear"), || self.check_problem(id, kind, words, false));
     }
 
-    /// Waits until the status page, the metrics and `quorate status` of a member show no problem at all.
+    /// Waits until the status page, the metrics and `quorate status` of a member show no problem at
+    /// all.
     pub(crate) fn wait_until_healthy(&self, id: u64) {
         self.wait_for_page(id, "/status.json", "\"problems\":[]");
         RERUN.until_blocking("the metrics", || self.metric(id, "quorate_problems", "") == Ok(0));

@@ -60,8 +60,8 @@ fn check_diagnoses(network: &Network) {
     assert_eq!(status.contains("quorate remove 3"), selected::capabilities().membership_change, "{status}");
 }
 
-/// Checks in a browser that the page shows `problem` and each member's version and free space, at the
-/// widths of a desktop and of a phone.
+/// Checks in a browser that the page shows `problem` and each member's version and free space, at
+/// the widths of a desktop and of a phone.
 fn assert_page_fits(url: &str, problem: &str) {
     let Some(mut browser) = Browser::start(TEST) else { return };
     browser.open(url);

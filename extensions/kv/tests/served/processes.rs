@@ -104,7 +104,8 @@ impl Cluster {
         assert!(line.starts_with(&format!("node {id} of cluster kv")), "node {id} printed {line:?}");
     }
 
-    /// Starts `command` in place of member `id`, and waits until it serves clients. The caller owns the process.
+    /// Starts `command` in place of member `id`, and waits until it serves clients. The caller owns
+    /// the process.
     pub(crate) fn start_substitute(&self, id: u64, command: &mut Command) -> Process {
         let process = Process::start(command);
         eventually_blocking("the member to serve", || self.connect(id));
@@ -156,7 +157,8 @@ impl Cluster {
         }
     }
 
-    /// Returns the `kv client` command for the initial members, which need `--client-listen {host}:{client}`.
+    /// Returns the `kv client` command for the initial members, which need
+    /// `--client-listen {host}:{client}`.
     pub(crate) fn session_client(&self) -> Command {
         let mut command = kv();
         command.args(["client", "--servers", &self.address_list(MEMBERS, "client")]);

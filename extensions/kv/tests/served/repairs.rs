@@ -1,4 +1,5 @@
-//! Repairs of a member's directory: by `quorate log` while the member is stopped, and by the member itself.
+//! Repairs of a member's directory: by `quorate log` while the member is stopped, and by the member
+//! itself.
 
 use std::fs;
 use std::path::Path;
@@ -108,7 +109,8 @@ fn member_with_damaged_log_rejoins_automatically() {
     let leader = cluster.leader();
     let (damaged, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     cluster.query::<String>(damaged, &["SET", "k", VALUE]).unwrap();
-    // Returns the store ID with which the member votes. `None` during a membership change, when a quorum may still exclude the member.
+    // Returns the store ID with which the member votes. `None` during a membership change, when a
+    // quorum may still exclude the member.
     let disk = |cluster: &Cluster| {
         let members = cluster.admin(leader, &["members"]).ok()?;
         let change = ["coming", "leaving", "learner"].iter().any(|word| members.contains(word));

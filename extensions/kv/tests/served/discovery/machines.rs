@@ -86,7 +86,8 @@ impl Machines {
         });
     }
 
-    /// Waits until a machine shows a problem, whose `text` the page has too. Returns `/status.json`.
+    /// Waits until a machine shows a problem, whose `text` the page has too. Returns
+    /// `/status.json`.
     pub(crate) fn wait_for_problem_text(&self, at: u64, kind: &str, text: &str) -> String {
         self.wait_for_problem(at, kind, text);
         self.wait_for_page(at, "/status.json", text)
