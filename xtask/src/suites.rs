@@ -12,6 +12,10 @@ use crate::simulation::PROOF_SUITES;
 /// Examples run on the default engine of their build, so [`single_engine_build`] covers their engines.
 const ENGINE_SUITES: [&str; 2] = ["operation", "served"];
 
+/// The features that are enabled in the build of the README's test command.
+const README_FEATURES: [&str; 10] =
+    ["__engine", "raft", "tcp", "file", "client", "json", "protobuf", "metrics", "test-disks", "tool"];
+
 /// One build of the whole workspace with all features, except the seeded bugs.
 ///
 /// Cargo unifies features only over the packages that a command names. So every command names all packages, and selects
@@ -60,8 +64,8 @@ fn select(project: &Project, is_selected: impl Fn(&Package) -> bool) -> Vec<Stri
 
 /// Returns whether the README's test command runs the tests of `target`.
 fn is_tested_by_readme(project: &Project, package: &Package, target: &Target) -> bool {
-    let is_long = target.required_features.iter().any(|name| name == "long" || name.ends_with("mutations"));
-    project.is_default_member(package) && !is_long
+    let is_enabled = |name: &String| README_FEATURES.contains(&name.as_str());
+    project.is_default_member(package) && target.required_features.iter().all(is_enabled)
 }
 
 /// Returns the arguments of Cargo that select the test targets that the README's command runs, or

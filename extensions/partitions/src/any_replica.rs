@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use consensus_api::{GroupId, NodeId};
 
-use crate::erased::Replica;
+use crate::erased::ShardHandle;
 use crate::error::Error;
 use crate::map::Map;
 use crate::router::Router;
@@ -59,7 +59,7 @@ impl Router {
     }
 
     /// Returns this host's replica of `group`, if it knows a leader.
-    pub(crate) fn replica_with_leader(&self, group: GroupId) -> Result<Replica, Error> {
+    pub(crate) fn replica_with_leader(&self, group: GroupId) -> Result<ShardHandle, Error> {
         let replica = self.context.replica(group).filter(|replica| replica.known_leader().is_some());
         replica.ok_or_else(|| {
             Error::unavailable(format!("host {} has no leader of group {group}", self.context.id))

@@ -11,7 +11,7 @@ use futures::future::join_all;
 use node::Node;
 
 use crate::config::PartitionsConfig;
-use crate::erased::{PartitionType, Replica};
+use crate::erased::{PartitionType, ShardHandle};
 use crate::error::Error;
 use crate::image::Exports;
 use crate::map::Map;
@@ -25,7 +25,7 @@ use crate::shard::request::Reply;
 use crate::statistics::Statistics;
 use crate::timer::{Attempts, sleep_until, unless};
 
-pub(crate) type Replicas = BTreeMap<GroupId, Replica>;
+pub(crate) type Replicas = BTreeMap<GroupId, ShardHandle>;
 
 /// The state that the tasks of one host's partitions share.
 pub(crate) struct HostContext {
@@ -199,7 +199,7 @@ impl HostContext {
         self.map_replica.read().unwrap_or_else(PoisonError::into_inner).had_cluster_id(id)
     }
 
-    pub(crate) fn replica(&self, group: GroupId) -> Option<Replica> {
+    pub(crate) fn replica(&self, group: GroupId) -> Option<ShardHandle> {
         self.replicas.read().unwrap_or_else(PoisonError::into_inner).get(&group).cloned()
     }
 

@@ -1,4 +1,4 @@
-//! [`PartitionType`] and [`Replica`]: the user's state machine without its type.
+//! [`PartitionType`] and [`ShardHandle`]: the user's state machine without its type.
 //!
 //! The tasks of a host reach the user's types only through this module, so they are compiled once,
 //! in this crate. A service compiles its shard, and the routing of its own commands and queries.
@@ -8,19 +8,23 @@ use std::marker::PhantomData;
 use std::ops::Deref;
 
 use bytes::Bytes;
-use consensus_api::{GroupId, Payload, PayloadError, Raw};
+use consensus_api::{GroupId, Index, Payload, PayloadError, Raw, Time};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use node::{AnyNode, Erased, Node, ReadLevel};
 
 use crate::context::HostContext;
 use crate::error::Error;
+use crate::key::Key;
 use crate::partition::Partition;
 use crate::routed::{Command, OnceCommand, Query, Request};
 use crate::router::Router;
 use crate::shard::Shard;
 use crate::shard::contents::AnyShard;
 use crate::shard::request::{Reply, encoded};
+use crate::shard::size::Size;
+
+const LOCAL: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 
 /// The kind of an encoded request.
 #[derive(Clone, Copy)]
@@ -54,7 +58,11 @@ pub(crate) trait PartitionType: Send + Sync {
         request: Bytes,
     ) -> EncodedResult<'a>;
 
-    fn propose_step(&self, replica: Replica, step: Bytes) -> BoxFuture<'static, Result<Reply<Raw>, Error>>;
+    fn propose_step(
+        &self,
+        replica: ShardHandle,
+        step: Bytes,
+    ) -> BoxFuture<'static, Result<Reply<Raw>, Error>>;
 
     /// Returns the shard that `state` is.
     fn shard<'a>(&self, state: &'a dyn Any) -> &'a dyn AnyShard;
@@ -104,7 +112,11 @@ impl<S: Partition> PartitionType for Typed<S> {
         }
     }
 
-    fn propose_step(&self, replica: Replica, step: Bytes) -> BoxFuture<'static, Result<Reply<Raw>, Error>> {
+    fn propose_step(
+        &self,
+        replica: ShardHandle,
+        step: Bytes,
+    ) -> BoxFuture<'static, Result<Reply<Raw>, Error>> {
         Box::pin(async move {
             let step = Command::<S>::decode(step).map_err(Error::unreadable)?;
             match step.execute(replica).await? {
@@ -130,12 +142,12 @@ async fn execute<R: Request>(context: &HostContext, group: GroupId, request: Byt
 
 /// A handle to the local replica of a partition. It dereferences to the replica's node.
 #[derive(Clone)]
-pub(crate) struct Replica {
+pub(crate) struct ShardHandle {
     node: AnyNode,
     partition_type: &'static dyn PartitionType,
 }
 
-impl Replica {
+impl ShardHandle {
     pub(crate) fn new<S: Partition, D>(node: &Node<Shard<S>, D>) -> Self {
         Self { node: node.erased(), partition_type: partition_type::<S>() }
     }
@@ -166,9 +178,24 @@ impl Replica {
         let partition_type = self.partition_type;
         self.node.read_erased(level, move |state| read(partition_type.shard(state))).await
     }
+
+    /// Returns the approximate size of the replica's state in bytes. Needs no leader.
+    pub(crate) async fn size_bytes(&self, now: Time) -> Result<u64, Error> {
+        let measured = match self.read_at(LOCAL, move |shard| shard.size(now)).await? {
+            Size::Known(measured) => measured,
+            Size::Unmeasured(measure) => self.run_blocking(|| measure.run()).await?,
+        };
+        measured.map_err(|failure| Error::unavailable(format!("the size cannot be measured: {failure}")))
+    }
+
+    /// Returns a key near the middle at which the replica's range can split, or `None` if no such key is known. Needs no leader.
+    pub(crate) async fn split_key(&self) -> Result<Option<Key>, Error> {
+        let key = self.read_at(LOCAL, |shard| shard.split_key()).await?;
+        key.map_err(|failure| Error::unavailable(format!("no split key can be found: {failure}")))
+    }
 }
 
-impl Deref for Replica {
+impl Deref for ShardHandle {
     type Target = AnyNode;
 
     fn deref(&self) -> &AnyNode {

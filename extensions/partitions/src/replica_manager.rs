@@ -13,7 +13,7 @@ use futures::future::{BoxFuture, OptionFuture};
 use node::{AnyNode, Choice, GroupBuilder, Host};
 
 use crate::context::HostContext;
-use crate::erased::Replica;
+use crate::erased::ShardHandle;
 use crate::error::Error;
 use crate::map::Map;
 use crate::map::placement::Stage;
@@ -50,7 +50,7 @@ pub(crate) trait Shards: Send + Sync {
         group: GroupId,
         start: &'a Start,
         has_log: bool,
-    ) -> BoxFuture<'a, Result<Replica, String>>;
+    ) -> BoxFuture<'a, Result<ShardHandle, String>>;
 
     /// Removes the directory of `group`, if it exists.
     fn remove(&self, node: AnyNode, group: GroupId) -> BoxFuture<'_, Result<(), Failure>>;
@@ -74,7 +74,7 @@ impl<S: Partition, D: 'static, E: Choice + 'static> Shards for TypedShards<S, D,
         group: GroupId,
         start: &'a Start,
         has_log: bool,
-    ) -> BoxFuture<'a, Result<Replica, String>> {
+    ) -> BoxFuture<'a, Result<ShardHandle, String>> {
         Box::pin(async move {
             let shard = self.factory.open(&node, group, has_log).await.map_err(|failure| failure.0)?;
             let initial_members = if let Start::Bootstrap(members) = start { &members[..] } else { &[] };
@@ -84,7 +84,7 @@ impl<S: Partition, D: 'static, E: Choice + 'static> Shards for TypedShards<S, D,
                 Start::Join => builder.join().start(),
                 Start::Detached => builder.unsafe_detach().start(),
             };
-            Ok(Replica::new(&replica.map_err(|error| error.to_string())?))
+            Ok(ShardHandle::new(&replica.map_err(|error| error.to_string())?))
         })
     }
 

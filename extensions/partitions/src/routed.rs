@@ -4,7 +4,7 @@ use bytes::Bytes;
 use consensus_api::{Index, Payload, PayloadError, Raw};
 use node::ReadLevel;
 
-use crate::erased::Replica;
+use crate::erased::ShardHandle;
 use crate::error::Error;
 use crate::map::{Map, MapEntry};
 use crate::partition::Partition;
@@ -28,7 +28,8 @@ pub(crate) trait Request: Sized + Send {
 
     fn needs_leader(&self) -> bool;
 
-    fn execute(self, replica: Replica) -> impl Future<Output = Result<Reply<Self::Output>, Error>> + Send;
+    fn execute(self, replica: ShardHandle)
+    -> impl Future<Output = Result<Reply<Self::Output>, Error>> + Send;
 }
 
 /// A command that is executed at most once.
@@ -55,7 +56,7 @@ impl<S: Partition> Request for Command<S> {
         true
     }
 
-    async fn execute(self, replica: Replica) -> Result<Reply<S::Response>, Error> {
+    async fn execute(self, replica: ShardHandle) -> Result<Reply<S::Response>, Error> {
         Ok(replica.typed::<S>().propose(self.0).await?)
     }
 }
@@ -86,7 +87,7 @@ impl<S: Partition> Request for OnceCommand<S> {
         true
     }
 
-    async fn execute(self, replica: Replica) -> Result<Reply<Self::Output>, Error> {
+    async fn execute(self, replica: ShardHandle) -> Result<Reply<Self::Output>, Error> {
         match self.0.execute(replica).await? {
             Reply::Once(outcome) => Ok(Reply::Done(outcome)),
             Reply::Apart => Err(Error::Apart),
@@ -122,7 +123,7 @@ impl<S: Partition> Request for Query<S> {
         !self.0.is_stale
     }
 
-    async fn execute(self, replica: Replica) -> Result<Reply<S::Answer>, Error> {
+    async fn execute(self, replica: ShardHandle) -> Result<Reply<S::Answer>, Error> {
         let Self(query) = self;
         let level = if query.is_stale { ReadLevel::AtLeast(Index::ZERO) } else { ReadLevel::Linearizable };
         Ok(replica.typed::<S>().read_at(level, move |shard| shard.query(query)).await?)
@@ -153,7 +154,7 @@ impl Request for EncodedStep {
         true
     }
 
-    async fn execute(self, replica: Replica) -> Result<Reply<Raw>, Error> {
+    async fn execute(self, replica: ShardHandle) -> Result<Reply<Raw>, Error> {
         replica.propose_step(self.0).await
     }
 }

@@ -65,7 +65,6 @@ pub use {
     applier::catch_panic,
     applier::disk::REPLACE_NODE,
     applier::initial_snapshot::{initial_version, write_initial_snapshot},
-    applier::machine::{AnyDatabase, AnyMachine},
     applier::skipped::Skipped,
     config::FRAME_OVERHEAD_BYTES,
     control_entry::{Announcement, NOOP_SESSION, PendingTimer, TIMER_SESSION},
@@ -85,3 +84,9 @@ pub use {
     snapshot_header::SnapshotHeader,
     status::{RUNTIME_GONE, SHUT_DOWN},
 };
+
+// These traits repeat method names of `StateMachine` and `Database`, so a glob import of the root must not bring them into scope.
+#[doc(hidden)]
+pub mod erased {
+    pub use crate::applier::machine::{AnyDatabase, AnyMachine};
+}

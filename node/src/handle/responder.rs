@@ -20,6 +20,11 @@ impl Responder {
         Self { index, tickets, unfinished: None, unwanted: 0 }
     }
 
+    /// Returns true if a client of this node waits for a response.
+    pub(crate) fn has_tickets(&self) -> bool {
+        self.unfinished.is_some() || !self.tickets.is_empty()
+    }
+
     /// Delivers the response to the next command.
     #[inline]
     pub(crate) fn respond(&mut self, reply: AnyReply<'_>) {

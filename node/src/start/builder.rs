@@ -17,7 +17,6 @@ use crate::host::group_setup::GroupSetup;
 use crate::start::choice::Choice;
 use crate::start::launch::{ErasedParts, Settings, launch};
 use crate::worker::block_on::run_on_thread;
-use crate::worker::placement::Placement;
 
 impl<S: StateMachine, D> Node<S, D> {
     /// Returns a builder for a node. The arguments are the cluster's name, this node's ID, the IDs of all initial members including this
@@ -47,10 +46,11 @@ pub struct NoTransport;
 
 /// Configures and starts a node. See [`Node::builder`].
 pub struct Builder<S, D, E, L, T> {
-    settings: Settings,
     machine: S,
     storage: L,
     transport: T,
+    /// Dropped after the log, because a host may start the group again once its registration is dropped.
+    settings: Settings,
     engines: PhantomData<fn() -> (D, E)>,
 }
 
@@ -219,9 +219,7 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         L: LogStorage,
         T: Transport,
     {
-        let config = &self.settings.config;
         let parts = ErasedParts {
-            placement: Placement::of(&self.machine, config.apply_on, config.heartbeat),
             machine: Box::new(self.machine),
             service: ServiceType::of::<S>(),
             storage: AnyLog::new(self.storage),

@@ -65,7 +65,6 @@ impl Settings {
 pub(super) struct ErasedParts {
     pub(super) machine: Box<dyn StartingMachine>,
     pub(super) service: ServiceType,
-    pub(super) placement: Placement,
     pub(super) storage: AnyLog,
     pub(super) transport: Box<dyn Transport>,
 }
@@ -90,7 +89,7 @@ impl CompiledEngine {
 pub(super) fn launch<E: Engine>(settings: Settings, parts: ErasedParts) -> Result<NodeShared, StartError> {
     let Settings { cluster, node, members, clock, mut config, engine_options, .. } = settings;
     let Settings { joins, verifies_snapshots, by_default, group_setup, .. } = settings;
-    let ErasedParts { machine, service, placement, mut storage, mut transport } = parts;
+    let ErasedParts { machine, service, mut storage, mut transport } = parts;
     let engine = engine_options.and_then(|options| options.downcast::<E::Options>().ok());
     let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
     config.check_with_transport(transport.frame_bytes_max())?;
@@ -114,6 +113,7 @@ pub(super) fn launch<E: Engine>(settings: Settings, parts: ErasedParts) -> Resul
     if !snapshots.is_available() {
         config.snapshot_every_bytes = 0;
     }
+    let placement = Placement::of(&*machine, config.apply_on, config.heartbeat);
     let first_members = recovered.outline.snapshot.as_ref().map_or(&initial_members, |mark| &mark.membership);
     let fallback = FallbackRuntime::at_start(&runtime);
     let damaged = DamagedSnapshot::find(&storage, &*snapshots, &recovered, node, &fallback)?;

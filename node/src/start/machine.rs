@@ -1,10 +1,11 @@
 //! [`StartingMachine`]: the state machine of a starting node, without its type.
 
 use consensus_api::{Failure, Membership, StateMachine};
+use replica::erased::AnyMachine;
 use replica::{AnyApplier, Applier};
 
 /// A state machine of any type that has no applier yet.
-pub(super) trait StartingMachine: Send {
+pub(super) trait StartingMachine: AnyMachine {
     /// Calls [`Applier::open`].
     fn open(self: Box<Self>, members: Membership) -> Result<Box<dyn OpenedMachine>, Failure>;
 }

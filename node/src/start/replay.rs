@@ -43,7 +43,7 @@ impl<'a> Replay<'a> {
             if entries.is_empty() {
                 return Err(entry_gone(self.node, next));
             }
-            self.applier.apply_all(&entries).map_err(|failure| refuse(self.node, failure.0))?;
+            self.applier.apply_all(&entries, &|_| false).map_err(|failure| refuse(self.node, failure.0))?;
         }
         Ok(())
     }

@@ -238,7 +238,8 @@ impl Worker {
 
     /// Applies `entries` to a state on disk. The clients get their responses after the commit, so that their next reads see their writes.
     fn commit(&mut self, entries: &[Entry], responders: Vec<Responder>) -> Result<(), Failure> {
-        for (replies, mut responder) in self.applier.apply_all(entries)?.into_iter().zip(responders) {
+        let replies = self.applier.apply_all(entries, &|position| responders[position].has_tickets())?;
+        for (replies, mut responder) in replies.into_iter().zip(responders) {
             for reply in replies {
                 reply.lend(|reply| responder.respond(reply));
             }
@@ -269,7 +270,7 @@ impl Worker {
                     // The restored snapshot was newer than the requested snapshot, and includes this entry.
                     return Ok(());
                 }
-                if tickets.as_mut_slice().is_empty() {
+                if tickets.is_empty() {
                     return self.applier.apply(&entry, &mut ReplySink::default());
                 }
                 let mut responder = Responder::new(entry.index, tickets);

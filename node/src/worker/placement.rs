@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use replica::{AnyMachine, ApplyOn};
+use replica::ApplyOn;
+use replica::erased::AnyMachine;
 
 /// The place where a state machine runs.
 ///

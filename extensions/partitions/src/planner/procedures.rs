@@ -7,7 +7,6 @@ use crate::error::Error;
 use crate::key::Key;
 use crate::router::Router;
 use crate::rpc::procedure::Procedure;
-use crate::shard::size::split_key;
 
 /// Makes the receiving host the leader of the group. The request goes to the new leader, so a dead target never pauses the group's writes.
 #[derive(Serialize, Deserialize)]
@@ -53,7 +52,7 @@ impl Procedure for ChooseSplitKey {
     async fn serve(self, router: &Router) -> Result<Option<Key>, Error> {
         let (context, Self(group)) = (&*router.context, self);
         let replica = context.replica(group).ok_or_else(|| no_replica(context.id, group))?;
-        split_key(&replica).await
+        replica.split_key().await
     }
 }
 

@@ -10,7 +10,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use node::ReadLevel;
 
 use crate::chunks::divide;
-use crate::erased::Replica;
+use crate::erased::ShardHandle;
 use crate::error::Error;
 use crate::key::{Key, KeyRange};
 use crate::map::Split;
@@ -59,7 +59,7 @@ pub(super) async fn run(router: &Router, group: GroupId) -> Result<(), Error> {
 /// Opens the bootstrapped group `to` with the keys `span` of a local replica whose state no longer changes. Does nothing if `to` is open.
 pub(crate) async fn copy_to(
     router: &Router,
-    source: &Replica,
+    source: &ShardHandle,
     span: &Span,
     to: GroupId,
 ) -> Result<(), Error> {
@@ -69,7 +69,7 @@ pub(crate) async fn copy_to(
 /// The transfer of the keys `span` from the local `replica` to `new_group`.
 struct Transfer<'a> {
     router: &'a Router,
-    replica: &'a Replica,
+    replica: &'a ShardHandle,
     source: Source,
     span: &'a Span,
     new_group: GroupId,

@@ -6,7 +6,7 @@ use node::{Node, ReadLevel};
 use serde::{Deserialize, Serialize};
 
 use crate::context::HostContext;
-use crate::erased::Replica;
+use crate::erased::ShardHandle;
 use crate::error::Error;
 use crate::gossip::fetch_map;
 use crate::map::Map;
@@ -139,7 +139,7 @@ async fn describe_map(map: &Map, replica: &Node<MapMachine>) -> Result<ReplicaSt
 async fn describe_shard(
     context: &HostContext,
     map: &Map,
-    replica: &Replica,
+    replica: &ShardHandle,
     is_linearizable: bool,
 ) -> Result<ReplicaState, consensus_api::Error> {
     let (state, group) = (describe_log(replica).await?, replica.group());

@@ -12,12 +12,11 @@ use node::{ReadLevel, Status};
 use serde::{Deserialize, Serialize};
 
 use crate::context::HostContext;
-use crate::erased::Replica;
+use crate::erased::ShardHandle;
 use crate::error::Error;
 use crate::report::ReplicaRole;
 use crate::router::Router;
 use crate::rpc::procedure::Procedure;
-use crate::shard::size::size_bytes;
 use crate::statistics::{PlannerReport, Requests};
 use crate::timer::{sleep, unless};
 
@@ -112,7 +111,7 @@ impl Procedure for Sample {
 
     async fn serve(self, router: &Router) -> Result<Page, Error> {
         let context = &*router.context;
-        let mut replicas: Vec<(GroupId, Replica)> = {
+        let mut replicas: Vec<(GroupId, ShardHandle)> = {
             let all = context.replicas.read().unwrap_or_else(PoisonError::into_inner);
             let page = all.range(self.first..).take(PAGE_REPLICAS_MAX + 1);
             page.map(|(group, replica)| (*group, replica.clone())).collect()
@@ -151,7 +150,7 @@ impl Page {
 /// `probe_timeout`, so that a busy state machine does not hide the state of the others.
 async fn read_states(
     context: &HostContext,
-    replicas: &[(GroupId, Replica)],
+    replicas: &[(GroupId, ShardHandle)],
     samples: &mut [ReplicaSample],
     with_sizes: bool,
 ) {
@@ -163,7 +162,7 @@ async fn read_states(
         let locks = replica.read_at(ReadLevel::AtLeast(Index::ZERO), move |shard| shard.stuck_locks(wall));
         sample.stuck_locks = locks.await.unwrap_or_default();
         if with_sizes {
-            sample.bytes = size_bytes(replica, now).await.ok();
+            sample.bytes = replica.size_bytes(now).await.ok();
         }
     });
     let reads: FuturesUnordered<_> = reads.collect();

@@ -2,11 +2,8 @@
 
 use std::io::{self, Write};
 
-use consensus_api::{Failure, Index, Snapshot, Time};
-use node::ReadLevel;
+use consensus_api::{Failure, Snapshot, Time};
 
-use crate::erased::Replica;
-use crate::error::Error;
 use crate::key::{Key, KeyRange};
 use crate::map::Map;
 use crate::partition::Partition;
@@ -19,16 +16,6 @@ use crate::shard::{Shard, Storage};
 const PAGE_BYTES: usize = 256 << 10;
 /// Number of pages into which the search for a split key divides a state on disk, at least.
 const PAGES_MIN: u64 = 32;
-const LOCAL: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
-
-/// Returns the approximate size of the replica's state in bytes. Needs no leader.
-pub(crate) async fn size_bytes(replica: &Replica, now: Time) -> Result<u64, Error> {
-    let measured = match replica.read_at(LOCAL, move |shard| shard.size(now)).await? {
-        Size::Known(measured) => measured,
-        Size::Unmeasured(measure) => replica.run_blocking(|| measure.run()).await?,
-    };
-    measured.map_err(|failure| Error::unavailable(format!("the size cannot be measured: {failure}")))
-}
 
 /// The size of a shard's state in bytes.
 pub(crate) enum Size {
@@ -48,12 +35,6 @@ pub(super) fn measure<S: Partition>(shard: &Shard<S>, now: Time) -> Size {
     }
     let snapshot = shard.state.snapshot_at(shard.version);
     Size::Unmeasured(Deferred::of(move || bytes_of(snapshot).inspect(cache)))
-}
-
-/// Returns a key near the middle at which the replica's range can split, or `None` if no such key is known. Needs no leader.
-pub(crate) async fn split_key(replica: &Replica) -> Result<Option<Key>, Error> {
-    let key = replica.read_at(LOCAL, |shard| shard.split_key()).await?;
-    key.map_err(|failure| Error::unavailable(format!("no split key can be found: {failure}")))
 }
 
 pub(super) fn find_split_key<S: Partition>(shard: &Shard<S>) -> Result<Option<Key>, Failure> {

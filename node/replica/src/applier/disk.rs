@@ -92,8 +92,13 @@ impl AnyApplier {
     }
 
     /// Applies the next entries, and returns the responses for each entry. A state on disk commits them in 1 transaction, and in a further
-    /// transaction from each change of the agreed version on.
-    pub fn apply_all(&mut self, entries: &[Entry]) -> Result<Vec<Vec<BoxedReply>>, Failure> {
+    /// transaction from each change of the agreed version on. The responses are kept only for the positions in `entries` at which
+    /// `is_awaited` returns true, because each response needs an allocation.
+    pub fn apply_all(
+        &mut self,
+        entries: &[Entry],
+        is_awaited: &dyn Fn(usize) -> bool,
+    ) -> Result<Vec<Vec<BoxedReply>>, Failure> {
         let mut replies = Vec::with_capacity(entries.len());
         for entries in entries.chunk_by(|_, next| ClusterVersion::agreed_in(next).is_none()) {
             let agreed = entries.first().and_then(ClusterVersion::agreed_in).unwrap_or_default();
@@ -101,7 +106,12 @@ impl AnyApplier {
                 entries.iter().try_for_each(|entry| {
                     let mut of_entry = Vec::new();
                     let mut keep = |reply: AnyReply<'_>| of_entry.push(reply.into_boxed());
-                    applier.apply_entry(entry, transaction, &mut ReplySink::new(&mut keep))?;
+                    let mut sink = if is_awaited(replies.len()) {
+                        ReplySink::new(&mut keep)
+                    } else {
+                        ReplySink::default()
+                    };
+                    applier.apply_entry(entry, transaction, &mut sink)?;
                     replies.push(of_entry);
                     Ok(())
                 })

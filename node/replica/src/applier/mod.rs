@@ -177,7 +177,7 @@ impl AnyApplier {
         if self.disk.is_none() {
             return self.apply_entry(entry, &mut None, replies);
         }
-        for reply in self.apply_all(std::slice::from_ref(entry))?.into_iter().flatten() {
+        for reply in self.apply_all(std::slice::from_ref(entry), &|_| true)?.into_iter().flatten() {
             reply.lend(|reply| replies.send(reply));
         }
         Ok(())

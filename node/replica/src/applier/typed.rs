@@ -126,7 +126,7 @@ impl<S: StateMachine> Applier<S> {
         let typed = |replies: Vec<Reply<_>>| {
             replies.into_iter().map(|reply| reply.lend(typed_reply)).collect::<Replies<S>>()
         };
-        Ok(self.erased_mut().apply_all(entries)?.into_iter().map(typed).collect())
+        Ok(self.erased_mut().apply_all(entries, &|_| true)?.into_iter().map(typed).collect())
     }
 
     /// Returns the applier without the type of its state machine.

@@ -127,6 +127,12 @@ impl<P> Tickets<P> {
     pub fn as_mut_slice(&mut self) -> &mut [P] {
         self.tickets.as_mut_slice()
     }
+
+    /// Returns true if no ticket remains.
+    #[doc(hidden)]
+    pub fn is_empty(&self) -> bool {
+        self.tickets.as_slice().is_empty()
+    }
 }
 
 impl<P> Iterator for Tickets<P> {

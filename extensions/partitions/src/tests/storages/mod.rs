@@ -21,7 +21,6 @@ use crate::import::{self, ImportStage};
 use crate::map::placement::Stage;
 use crate::shard::import::ImportStep;
 use crate::shard::once::Once;
-use crate::shard::size;
 use crate::shard::transfer::{Manifest, Progress, Step};
 use crate::{Error, Key, KeyRange, Map, Span};
 
@@ -268,11 +267,11 @@ fn sizes<S: Storage>() -> Violations {
     let (mut cluster, _) = Cluster::<S>::filled(9, 1);
     cluster.world.run_ok_on(1, async |actor| {
         let (replica, clock) = (actor.partitions.context().replica(FIRST).unwrap(), actor.partitions.clock());
-        let before = size::size_bytes(&replica, clock.now()).await?;
+        let before = replica.size_bytes(clock.now()).await?;
         actor.write_once(&["e", "f", "g", "h"]).await?;
-        let grown = size::size_bytes(&replica, clock.now()).await?;
-        actor.partitions.split(size::split_key(&replica).await?.unwrap()).await?;
-        let halved = size::size_bytes(&replica, clock.now()).await?;
+        let grown = replica.size_bytes(clock.now()).await?;
+        actor.partitions.split(replica.split_key().await?.unwrap()).await?;
+        let halved = replica.size_bytes(clock.now()).await?;
         assert!(before < grown && (grown / 3..grown * 2 / 3).contains(&halved), "{before} {grown} {halved}");
         Ok(())
     });
