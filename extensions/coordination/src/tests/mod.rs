@@ -16,11 +16,11 @@ mod watchers;
 
 use std::any::Any;
 use std::collections::BTreeMap;
-use std::ops::Range;
 
 use consensus_api::Engine;
 use paxos::{MultiPaxos, MultiPaxosConfig, Paxos};
 use quorate::Raft;
+use testkit::requested_seeds;
 use testkit::simulator::{Faults, Plan, Report, Run};
 
 use self::service::Service;
@@ -111,12 +111,6 @@ fn simulate<E: Engine>(seed: u64) -> Report {
             failed.0.property, failed.0.what
         )
     })
-}
-
-fn requested_seeds() -> Option<Range<u64>> {
-    let range = std::env::var("QUORATE_SEEDS").ok()?;
-    let (from, to) = range.split_once("..").expect("a range of seeds, such as 7..8");
-    Some(from.parse().unwrap()..to.parse().unwrap())
 }
 
 fn run_until_covered<E: Engine>() {
