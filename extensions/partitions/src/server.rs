@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::Bytes;
-use consensus_api::{Frame, GroupId, NodeId, Payload, TransportEvent};
+use consensus_api::{Frame, GroupId, NodeId, TransportEvent};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};

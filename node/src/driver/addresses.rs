@@ -1,6 +1,6 @@
 //! Validates the addresses in admin requests with the transport, before they are replicated to all members.
 
-use consensus_api::{Engine, Error, LogStorage, Membership, Transport, TransportError};
+use consensus_api::{Engine, Error, Membership, Transport, TransportError};
 use replica::AdminRequest;
 
 use crate::driver::Driver;

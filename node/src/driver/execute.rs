@@ -1,6 +1,6 @@
 //! Executes the replica's outputs: log writes, frames, state machine work and responses to clients.
 
-use consensus_api::{Engine, LogReader, LogStorage, SendError, Time, Transport};
+use consensus_api::{Engine, LogReader, LogStorage, SendError, Time};
 use replica::{Action, FRAME_OVERHEAD_BYTES};
 
 use crate::driver::Driver;

@@ -4,7 +4,7 @@ use std::mem;
 use std::sync::Weak;
 
 use consensus_api::health::Findings;
-use consensus_api::{Engine, LogStorage, LogTime, Time, Transport};
+use consensus_api::{Engine, LogStorage, LogTime, Time};
 use replica::{Health, MemberReport, Replica, Status};
 use tokio::sync::oneshot;
 

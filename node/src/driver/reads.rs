@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use consensus_api::{Engine, Failure, SnapshotStorage, Time, Transport};
+use consensus_api::{Engine, Failure, SnapshotStorage, Time};
 use replica::erased::AnyDatabase;
 use replica::{AnyApplier, catch_panic};
 use tokio::sync::mpsc;

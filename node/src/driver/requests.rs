@@ -3,7 +3,7 @@
 use std::pin::pin;
 use std::task::Context;
 
-use consensus_api::{Engine, Index, LogReader, LogStorage, StorageError, Time, Transport};
+use consensus_api::{Engine, Index, LogReader, LogStorage, StorageError, Time};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use replica::{AppliedEntries, SHUT_DOWN};

@@ -4,7 +4,7 @@ use std::any::Any;
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 
-use consensus_api::{Engine, Error, Time, Transport};
+use consensus_api::{Engine, Error, Time};
 use futures::FutureExt;
 use replica::{SHUT_DOWN, caught, panic_message};
 use tokio::sync::oneshot;

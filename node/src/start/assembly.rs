@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use consensus_api::{Clock, Engine, GroupId, LogStorage, SnapshotStorage, StartError, Transport};
+use consensus_api::{Clock, Engine, GroupId, SnapshotStorage, StartError, Transport};
 use replica::{AnyApplier, NodeConfig, Replica};
 use tokio::runtime::Handle;
 use tracing::Instrument;
