@@ -116,7 +116,7 @@ impl<S: Partition> Partitions<S> {
         led.map(|partition| partition.span.clone()).collect()
     }
 
-    /// Executes a command in the partition of its keys, at most once. With a local replica the cost is that of [`Node::propose`];
+    /// Executes a command in the partition of its keys, at most once. With a local replica the cost is that of [`Node::propose`](node::Node::propose);
     /// otherwise it is one more round trip. Concurrent commands take effect in any order.
     ///
     /// # Errors
