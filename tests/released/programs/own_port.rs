@@ -30,7 +30,7 @@ type Fallible<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
 const CLUSTER: &str = "orders";
 const OPERATOR: &str = "known to the operators of this check";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct Order {
@@ -166,7 +166,7 @@ fn start(
             .with_dialer(routes.clone())
             .with_secret(Secret::new("known to the members of this check")?);
         let config = NodeConfig::default()
-            .request_timeout(PATIENCE)
+            .request_timeout(TIMEOUT)
             .zone(format!("zone-{id}"))
             .preferred_zone(Some("zone-2".into()));
         let builder = Node::builder(CLUSTER, id, [1, 2, 3], Orders::default())
@@ -252,7 +252,7 @@ async fn rotate(routes: &Routes, file: &Path, writers: &Secret) -> Fallible {
         std::fs::write(file, content)?;
         writers.reload()?;
         assert_eq!(writers.accepted_count(), accepted);
-        client(routes, used, PATIENCE)?.execute(&apples(1)).await?;
+        client(routes, used, TIMEOUT)?.execute(&apples(1)).await?;
     }
     let refused = client(routes, old, Duration::from_millis(300))?.execute(&apples(1)).await;
     assert!(refused.is_err_and(|error| !error.was_applied()));
@@ -276,7 +276,7 @@ async fn write(directory: &Path) -> Fallible {
         assert_eq!(node.query(ReadLevel::Linearizable, Protobuf("apples".to_owned())).await?.0, 3);
         node.take_snapshot().await?;
     }
-    assert_eq!(client(&routes, OPERATOR, PATIENCE)?.execute(&apples(4)).await?.0, 7);
+    assert_eq!(client(&routes, OPERATOR, TIMEOUT)?.execute(&apples(4)).await?.0, 7);
     check_administration(node, &routes).await?;
     for (node, _) in all {
         node.shutdown().await;
@@ -287,7 +287,7 @@ async fn write(directory: &Path) -> Fallible {
 async fn read(directory: &Path) -> Fallible {
     let routes = Routes::default();
     let all = start(directory, &routes, &Secret::new("the secret of the clients")?)?;
-    let client = client(&routes, OPERATOR, PATIENCE)?;
+    let client = client(&routes, OPERATOR, TIMEOUT)?;
     assert_eq!(client.query(&Protobuf("apples".to_owned())).await?.0, 7);
     assert_eq!(client.execute(&apples(1)).await?.0, 8);
     for (node, _) in &all {

@@ -28,7 +28,7 @@ type Fallible<T = ()> = Result<T, Box<dyn std::error::Error>>;
 const ITEMS: [&str; 4] = ["apples", "kiwis", "pears", "tomatoes"];
 const SERVICE: &str = "known to the service of this check";
 const OPERATOR: &str = "known to the operators of this check";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const ITEM_BYTES: u64 = 1000;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -130,7 +130,7 @@ async fn start(directory: &Path) -> Fallible<Vec<Running>> {
             .hosts(1..=3)
             .zones([(1, "a"), (2, "b"), (3, "c")])
             .by_range([""])
-            .config(PartitionsConfig::default().request_deadline(PATIENCE).planner(planner.clone()))
+            .config(PartitionsConfig::default().request_deadline(TIMEOUT).planner(planner.clone()))
             .start()?;
         let listener =
             ClientListenerConfig::default().open_on_host("127.0.0.1:0", &host, access.clone()).await?;
@@ -153,7 +153,7 @@ async fn stop(all: Vec<Running>) {
 async fn connect(all: &[Running]) -> Fallible<(RemotePartitions<Stock>, PartitionsAdmin)> {
     let address = all[0].listener.local_addr().to_string();
     let config = RemoteConfig::default()
-        .request_timeout(PATIENCE)
+        .request_timeout(TIMEOUT)
         .attempt_timeout(Duration::from_secs(10))
         .refresh_interval(Duration::from_millis(100));
     let builder = RemotePartitions::builder("shop", [&address]).credentials(Secret::new(SERVICE)?);

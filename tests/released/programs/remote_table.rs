@@ -21,7 +21,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 type Fallible<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
 const ANY_PORT: &str = "127.0.0.1:0";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Running {
     host: Host<Raft>,
@@ -49,7 +49,7 @@ async fn start(directory: &Path, count: u64, secret: &Secret, config: TableConfi
             .by_range(["m"])
             .config(PartitionsConfig::default().planner(planner.clone()));
         let partitions = if id > 3 { builder.join() } else { builder }.start()?;
-        let table = Table::with_config(partitions.clone(), config.clone().request_deadline(PATIENCE))?;
+        let table = Table::with_config(partitions.clone(), config.clone().request_deadline(TIMEOUT))?;
         let access = ClientAccess::default().secret(Permission::Administer, secret.clone());
         let listener = table.listen(ANY_PORT, access).await?;
         all.push(Running { host, partitions, table, listener });
@@ -94,7 +94,7 @@ async fn remote_client(directory: &Path) -> Fallible {
     let all = start(directory, 1, &secret, config).await?;
     let partitions = RemotePartitions::builder("bank", [all[0].listener.local_addr().to_string()])
         .credentials(secret)
-        .config(RemoteConfig::default().request_timeout(PATIENCE))
+        .config(RemoteConfig::default().request_timeout(TIMEOUT))
         .connect()
         .await?;
     let table = Table::remote(partitions)?;
