@@ -6,6 +6,7 @@ use std::fmt::Display;
 use std::fs;
 use std::io::{BufRead, BufReader, Write, stdin};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::str::FromStr;
 use std::thread;
 
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
@@ -36,6 +37,13 @@ impl Process {
         Ok(Self { child, requests, responses })
     }
 
+    /// Starts a child process, and waits for its first response.
+    pub fn started(arguments: impl IntoIterator<Item = String>) -> Result<Self, Failure> {
+        let mut process = Self::start(arguments)?;
+        process.read_response()?;
+        Ok(process)
+    }
+
     /// Returns the process id.
     pub fn id(&self) -> u32 {
         self.child.id()
@@ -45,6 +53,20 @@ impl Process {
     pub fn ask(&mut self, request: impl Display) -> Result<String, Failure> {
         writeln!(self.requests, "{request}")?;
         self.read_response()
+    }
+
+    /// Sends a request, and parses the response as numbers that are separated by spaces.
+    pub fn numbers<T: FromStr>(&mut self, request: impl Display) -> Result<Vec<T>, Failure>
+    where
+        T::Err: std::error::Error + Send + Sync + 'static,
+    {
+        let response = self.ask(request)?;
+        response.split(' ').map(|number| number.parse().map_err(Failure::from)).collect()
+    }
+
+    /// Resets the kernel's record of the peak resident memory, `VmHWM:`. See "clear_refs" in proc(5).
+    pub fn reset_peak(&self) -> Result<(), Failure> {
+        Ok(fs::write(format!("/proc/{}/clear_refs", self.id()), "5")?)
     }
 
     /// Waits for the next response.

@@ -14,9 +14,9 @@ use tests::ports::free_ports;
 use tokio::io::duplex;
 
 use crate::file_transfer::FileTransfer;
-use crate::member::Member;
 use crate::{Plan, paced};
 use benches::Failure;
+use benches::process::{Process, memory};
 
 /// Time for which the clients write before and after the measured operation.
 const MARGIN: Duration = Duration::from_secs(1);
@@ -53,14 +53,14 @@ pub(crate) fn measure(plan: &Plan) -> Result<(), Failure> {
 }
 
 /// Starts 3 members and fills the state. The first member is the leader, and has a snapshot.
-fn start(plan: &Plan, directory: &Path) -> Result<Vec<Member>, Failure> {
+fn start(plan: &Plan, directory: &Path) -> Result<Vec<Process>, Failure> {
     let peers = (1..).zip(free_ports::<3>()).map(|(id, port)| format!("{id}=127.0.0.1:{port}"));
     let peers: Vec<String> = peers.collect();
     let member = |id: u64| {
         let (id, never) = (id.to_string(), u64::MAX.to_string());
         let arguments = ["member", &id, &directory.join(&id).display().to_string(), "0", &never, "bootstrap"]
             .map(str::to_owned);
-        Member::start(arguments.into_iter().chain(peers.iter().cloned()))
+        Process::started(arguments.into_iter().chain(peers.iter().cloned()))
     };
     let mut members = (1..=3).map(member).collect::<Result<Vec<_>, _>>()?;
     // The second snapshot waits for the compaction of the entries that filled the state, which must not count as a cost of the backup.
@@ -73,7 +73,7 @@ fn start(plan: &Plan, directory: &Path) -> Result<Vec<Member>, Failure> {
 /// Runs `work` under write load. Prints its duration, the leader's longest stall, the slowest write, the elections and the peak memory.
 #[allow(clippy::cast_precision_loss)] // an approximate value suffices
 fn measure_during(
-    leader: &mut Member,
+    leader: &mut Process,
     plan: &Plan,
     name: &str,
     work: &dyn Fn() -> Result<(), Failure>,
@@ -82,7 +82,7 @@ fn measure_during(
     let term = leader.numbers::<u64>("term")?[0];
     leader.ask(format!("load {} {}", plan.writes_per_second, plan.state))?;
     sleep(MARGIN);
-    let before = leader.resident_bytes()?;
+    let before = memory(leader.id(), "VmRSS:")?;
     leader.reset_peak()?;
     let begun = Instant::now();
     work()?;
@@ -92,7 +92,7 @@ fn measure_during(
         return Err("the response to `end` must have 3 numbers".into());
     };
     let elections = leader.numbers::<u64>("term")?[0] - term;
-    let memory_growth = leader.peak_bytes()? as f64 / before as f64;
+    let memory_growth = memory(leader.id(), "VmHWM:")? as f64 / before as f64;
     println!(
         "{name:<12} {took:>5.1} s  {longest_stall:>7.0} ms  {slowest:>10.0} ms  {elections:>9}  {memory_growth:.2} times {} MiB",
         before >> 20

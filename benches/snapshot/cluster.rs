@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use crate::Plan;
 use crate::file_transfer::FileTransfer;
 use crate::load::ENTRIES_PER_SECOND_MAX;
-use crate::member::Member;
 use benches::Failure;
+use benches::process::{Process, memory};
 use tests::ports::free_ports;
 
 /// Number of initial members. The first member is the leader.
@@ -27,7 +27,7 @@ const TRIGGER_ENTRIES: u64 = 500;
 pub(crate) struct Cluster {
     plan: Plan,
     directory: PathBuf,
-    members: Vec<Member>,
+    members: Vec<Process>,
     peers: Vec<String>,
     file_transfer: FileTransfer,
     /// The leader's `snapshot_every_entries`.
@@ -100,16 +100,16 @@ impl Cluster {
     }
 
     /// Starts the process of member `id`. `mode` is `bootstrap` or `join`. Only member 1 takes snapshots.
-    fn member(&self, id: u64, mode: &str, peers: &[String]) -> Result<Member, Failure> {
+    fn member(&self, id: u64, mode: &str, peers: &[String]) -> Result<Process, Failure> {
         let directory = self.directory.join(id.to_string());
         let rate = self.plan.bytes_per_second.unwrap_or_default();
         let entries = if id == 1 { self.entries } else { u64::MAX };
         let arguments = ["member".to_owned(), id.to_string(), directory.display().to_string()];
         let options = [rate.to_string(), entries.to_string(), mode.to_owned()];
-        Member::start(arguments.into_iter().chain(options).chain(peers.iter().cloned()))
+        Process::started(arguments.into_iter().chain(options).chain(peers.iter().cloned()))
     }
 
-    fn leader(&mut self) -> &mut Member {
+    fn leader(&mut self) -> &mut Process {
         &mut self.members[0]
     }
 
@@ -191,7 +191,7 @@ impl Cluster {
         self.leader().ask(pad_log)?;
         let before = self.leader().numbers::<u64>("snapshot")?[0];
         sleep(PAUSE);
-        let sender_before = self.leader().resident_bytes()?;
+        let sender_before = memory(self.leader().id(), "VmRSS:")?;
         self.leader().reset_peak()?;
 
         let mut p99 = Latencies::default();
@@ -227,8 +227,8 @@ impl Cluster {
         p99.phases[2] = (self.lap()?, phase_start.elapsed());
         p99.whole = self.end()?;
         // The kernel counts memory in per-thread batches, so the peak can be slightly below the earlier value.
-        let sender_growth = self.leader().peak_bytes()?.saturating_sub(sender_before);
-        let receiver = learner.peak_bytes()?;
+        let sender_growth = memory(self.leader().id(), "VmHWM:")?.saturating_sub(sender_before);
+        let receiver = memory(learner.id(), "VmHWM:")?;
         self.leader().ask(format!("remove {id}"))?;
         drop(learner);
         fs::remove_dir_all(self.directory.join(id.to_string()))?;
@@ -252,10 +252,11 @@ impl Cluster {
 fn measure_state_memory(plan: &Plan, directory: &Path) -> Result<u64, Failure> {
     let file = directory.join("state");
     let name = file.display().to_string();
-    drop(Member::start(["write-snapshot".to_owned(), plan.state.to_string(), name.clone()])?);
-    let child = Member::start(["measure-memory".to_owned(), name])?;
+    drop(Process::started(["write-snapshot".to_owned(), plan.state.to_string(), name.clone()])?);
+    let mut child = Process::start(["measure-memory".to_owned(), name])?;
+    let bytes = child.read_response()?.parse()?;
     fs::remove_file(file)?;
-    Ok(child.first_response.parse()?)
+    Ok(bytes)
 }
 
 impl fmt::Display for Latencies {

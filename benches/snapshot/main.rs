@@ -34,7 +34,6 @@ mod kv {
     pub(crate) mod store;
 }
 mod load;
-mod member;
 #[path = "../../extensions/cli/src/paced.rs"]
 mod paced;
 mod process;

@@ -5,21 +5,19 @@
 //! repeatedly, and one member's address discards all data. `-- --rounds 3 --seconds 1` shortens the run.
 
 mod member;
-mod proxy;
 
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use benches::Failure;
 use benches::median::median;
 use benches::process::{self, number};
 use member::Member;
-use proxy::Fault;
 use tests::ports::free_ports;
+use tests::proxy::{Fault, Wire};
+use tokio::time::sleep;
 
 /// Number of healthy members, which is a quorum of 7. The next 3 constants are the ids of the faulty members.
 const HEALTHY: u64 = 4;
@@ -27,6 +25,8 @@ const PAUSED: u64 = 5;
 const FLAPPING: u64 = 6;
 const UNREACHABLE: u64 = 7;
 const CLIENTS: usize = 64;
+/// Lifetime of a flapping connection.
+const FLAP_INTERVAL: Duration = Duration::from_millis(300);
 
 fn main() -> Result<(), Failure> {
     if let Some(arguments) = process::arguments() {
@@ -34,6 +34,9 @@ fn main() -> Result<(), Failure> {
     }
     let (rounds, seconds) = (number("--rounds", 7)?, number("--seconds", 3)?);
     let directory = tempfile::tempdir()?;
+    // The proxies run on this runtime.
+    let runtime = tokio::runtime::Runtime::new()?;
+    let _entered = runtime.enter();
     let mut baseline = Cluster::start(&directory.path().join("healthy"), false)?;
     let mut faulty = Cluster::start(&directory.path().join("troubled"), true)?;
     println!("{CLIENTS} clients at the leader, 256 bytes, files synced; {seconds} s each, alternating");
@@ -54,6 +57,17 @@ fn main() -> Result<(), Failure> {
     Ok(())
 }
 
+/// Discards all data of `silent`, and resets the connections of `flapping` repeatedly.
+async fn inject_faults(silent: Wire, flapping: Vec<Wire>) {
+    silent.set(Fault::Silent);
+    loop {
+        for (fault, duration) in [(Fault::None, FLAP_INTERVAL), (Fault::Reset, FLAP_INTERVAL / 10)] {
+            flapping.iter().for_each(|wire| wire.set(fault));
+            sleep(duration).await;
+        }
+    }
+}
+
 /// A cluster of 7 members, of which the last 3 are down or faulty.
 struct Cluster {
     members: Vec<Member>,
@@ -69,27 +83,25 @@ impl Cluster {
     fn start(directory: &Path, is_faulty: bool) -> Result<Self, Failure> {
         let addresses =
             free_ports::<{ UNREACHABLE as usize }>().map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
-        let faults_enabled = Arc::new(AtomicBool::new(false));
-        let address = |from: u64, to: u64| -> Result<SocketAddr, Failure> {
-            let real = addresses[to as usize - 1];
-            Ok(match (from, to) {
-                _ if !is_faulty || from == to => real,
-                (_, UNREACHABLE) => proxy::start(real, Fault::Blackhole, &faults_enabled)?,
-                (FLAPPING, _) | (_, FLAPPING) => proxy::start(real, Fault::Flapping, &faults_enabled)?,
-                _ => real,
-            })
+        let proxy = |to: u64| Wire::to(addresses[to as usize - 1]);
+        let silent = proxy(UNREACHABLE);
+        let flapping: Vec<_> = (1..=FLAPPING).map(proxy).collect();
+        let address = |from: u64, to: u64| match (from, to) {
+            _ if !is_faulty || from == to => addresses[to as usize - 1],
+            (_, UNREACHABLE) => silent.address(),
+            (FLAPPING, _) | (_, FLAPPING) => flapping[to as usize - 1].address(),
+            _ => addresses[to as usize - 1],
         };
-        let start = |id: u64| -> Result<Member, Failure> {
-            let peers: Result<Vec<_>, _> =
-                (1..=UNREACHABLE).map(|to| Ok::<_, Failure>((to, address(id, to)?))).collect();
-            Member::start(id, &directory.join(id.to_string()), &peers?)
+        let start = |id: u64| {
+            let peers: Vec<_> = (1..=UNREACHABLE).map(|to| (to, address(id, to))).collect();
+            Member::start(id, &directory.join(id.to_string()), &peers)
         };
         // All members bootstrap the cluster. The faults begin afterwards.
         let mut members = (1..=UNREACHABLE).map(start).collect::<Result<Vec<_>, _>>()?;
         members[0].leader()?;
         members[0].load(1, 1)?;
-        faults_enabled.store(true, Ordering::Relaxed);
         if is_faulty {
+            tokio::spawn(inject_faults(silent, flapping));
             members.truncate(FLAPPING as usize);
             let paused = members[PAUSED as usize - 1].process().to_string();
             Command::new("kill").args(["-STOP", &paused]).status()?;

@@ -2,22 +2,22 @@
 
 use std::fs;
 use std::io::Write;
-use std::path::Path;
 use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
-use quorate::config::{ApplyOn, FileLogConfig, HostConfig, RecoveryMode};
+use quorate::config::{ApplyOn, HostConfig, RecoveryMode};
 use quorate::engine::Engine;
 use quorate::host::{GroupId, SharedFileLog};
-use quorate::local::{LocalNetwork, SharedMemoryLog};
+use quorate::local::SharedMemoryLog;
 use quorate::machine::Index;
-use quorate::transport::ConnectionState;
+use quorate::storage::GroupStorage;
+use quorate::transport::{ConnectionState, Transport};
 use quorate::{Error, FileLog, Host, Node, NodeConfig, ReadLevel, StartError};
 use tests::sum::{Sum, read_sum};
 use tests::wait::eventually;
-use tests::{ClusterSetup, TcpNetwork, lone_node};
+use tests::{ClusterSetup, lone_node, short_segments};
 
 const IDS: [u64; 3] = [1, 2, 3];
 
@@ -25,23 +25,12 @@ fn short_heartbeat() -> NodeConfig {
     NodeConfig::default().heartbeat(Duration::from_millis(20))
 }
 
-fn local_host<E: Engine>(network: &LocalNetwork, id: u64, config: HostConfig) -> Host<E> {
-    let host = Host::builder("shop", id).storage(SharedMemoryLog::new()).transport(network.transport(id));
-    host.engine::<E>().config(config).group_config(short_heartbeat()).start().unwrap()
+fn shop<E: Engine>() -> ClusterSetup<E, SharedMemoryLog> {
+    ClusterSetup::new("shop", IDS).config(short_heartbeat()).for_hosts()
 }
 
-fn local_hosts<E: Engine>() -> [Host<E>; 3] {
-    let network = LocalNetwork::new();
-    IDS.map(|id| local_host(&network, id, HostConfig::default()))
-}
-
-fn real_hosts<E: Engine>(directory: &Path) -> [Host<E>; 3] {
-    let network = TcpNetwork::new(IDS);
-    IDS.map(|id| {
-        let logs = SharedFileLog::open(directory.join(id.to_string())).unwrap();
-        let host = Host::builder("shop", id).storage(logs).transport(network.transport(id));
-        host.engine::<E>().group_config(short_heartbeat()).start().unwrap()
-    })
+fn start_all<E: Engine>(setup: &ClusterSetup<E, impl GroupStorage, impl Transport>) -> [Host<E>; 3] {
+    IDS.map(|id| setup.start_host(id))
 }
 
 fn group<E: Engine>(hosts: &[Host<E>], group: u32) -> Vec<Node<Sum>> {
@@ -54,9 +43,9 @@ async fn add(node: &Node<Sum>, add: u64) -> u64 {
 }
 
 pub(crate) async fn groups_sharing_port_and_log_stay_isolated_across_restart<E: Engine>() {
-    let directory = tempfile::tempdir().unwrap();
+    let setup = shop::<E>().for_hosts_on_files().on_tcp();
     for incarnation in 1..=2 {
-        let hosts = real_hosts::<E>(directory.path());
+        let hosts = start_all(&setup);
         assert!(hosts[0].groups().into_iter().eq((0..12).map(GroupId).filter(|_| incarnation == 2)));
         let groups: Vec<_> = (0..12).map(|number| group(&hosts, number)).collect();
         let visits = (0..).zip(&groups).map(async |(number, members)| {
@@ -75,8 +64,8 @@ pub(crate) async fn groups_sharing_port_and_log_stay_isolated_across_restart<E: 
 }
 
 pub(crate) async fn group_0_started_after_connections_records_addresses<E: Engine>() {
-    let directory = tempfile::tempdir().unwrap();
-    let hosts = real_hosts::<E>(directory.path());
+    let setup = shop::<E>().for_hosts_on_files().on_tcp();
+    let hosts = start_all(&setup);
     let open_connections = |host: &Host<E>| {
         host.status().connections.iter().filter(|it| it.reach == ConnectionState::Open).count()
     };
@@ -94,7 +83,7 @@ pub(crate) async fn group_0_started_after_connections_records_addresses<E: Engin
 }
 
 pub(crate) async fn idle_groups_quiesce_and_wake_on_request<E: Engine>() {
-    let hosts = local_hosts::<E>();
+    let hosts = start_all(&shop::<E>());
     let groups: Vec<_> = (1..=6).map(|number| group(&hosts, number)).collect();
     for round in 0..3 {
         eventually("all groups quiesce", async || hosts.iter().all(|host| host.status().resting >= 6)).await;
@@ -122,7 +111,7 @@ pub(crate) async fn idle_groups_quiesce_and_wake_on_request<E: Engine>() {
 }
 
 pub(crate) async fn host_heartbeat_does_not_confirm_stopped_replica<E: Engine>() {
-    let hosts = local_hosts::<E>();
+    let hosts = start_all(&shop::<E>());
     let members = group(&hosts, 1);
     add(&members[0], 1).await;
     let leader = members[0].wait_for_leader().await.unwrap().0 as usize - 1;
@@ -138,7 +127,7 @@ pub(crate) async fn host_heartbeat_does_not_confirm_stopped_replica<E: Engine>()
 }
 
 pub(crate) async fn quiescent_group_removal_after_replica_failure_is_refused<E: Engine>() {
-    let hosts = local_hosts::<E>();
+    let hosts = start_all(&shop::<E>());
     let members = group(&hosts, 1);
     add(&members[0], 1).await;
     eventually("quiescence", async || hosts.iter().all(|host| host.resting(1).is_some())).await;
@@ -153,21 +142,14 @@ pub(crate) async fn quiescent_group_removal_after_replica_failure_is_refused<E: 
 }
 
 pub(crate) async fn host_with_damaged_log_does_not_bootstrap_group<E: Engine>() {
-    let directory = tempfile::tempdir().unwrap();
-    let start = || {
-        let config = FileLogConfig::default().confirmed(RecoveryMode::Quarantine);
-        let host = Host::builder("shop", 1)
-            .storage(SharedFileLog::open_with_config(directory.path(), config).unwrap());
-        host.transport(LocalNetwork::new().transport(1))
-            .engine::<E>()
-            .group_config(short_heartbeat())
-            .start()
-            .unwrap()
-    };
+    let setup = shop::<E>().logs(|path| {
+        SharedFileLog::open_with_config(path, short_segments().confirmed(RecoveryMode::Quarantine)).unwrap()
+    });
+    let start = || setup.start_host(1);
     let host = start();
     add(&host.group(7, [1], Sum(0)).start().unwrap(), 5).await;
     host.shutdown().await;
-    for file in fs::read_dir(directory.path()).unwrap().map(|file| file.unwrap().path()) {
+    for file in fs::read_dir(setup.directory(1)).unwrap().map(|file| file.unwrap().path()) {
         if file.extension().is_some_and(|it| it == "wal") {
             fs::OpenOptions::new().write(true).open(file).unwrap().write_all(&[7; 1 << 14]).unwrap();
         }
@@ -181,7 +163,7 @@ pub(crate) async fn host_with_damaged_log_does_not_bootstrap_group<E: Engine>() 
 }
 
 pub(crate) async fn group_restarts_only_after_stop_or_removal<E: Engine>() {
-    let host = local_host::<E>(&LocalNetwork::new(), 1, HostConfig::default());
+    let host = shop::<E>().start_host(1);
     let start = || host.group(7, [1], Sum(0)).start();
     let node = start().unwrap();
     assert_eq!(add(&node, 5).await, 5);
@@ -202,7 +184,8 @@ pub(crate) async fn group_restarts_only_after_stop_or_removal<E: Engine>() {
 
 pub(crate) async fn standalone_node_is_member_of_group_0<E: Engine>() {
     let setup = ClusterSetup::<E>::new("shop", IDS).config(short_heartbeat());
-    let hosts = [1, 2].map(|id| local_host::<E>(&setup.network, id, HostConfig::default()));
+    let hosts = [1, 2]
+        .map(|id| setup.other_cluster("shop", IDS).config(short_heartbeat()).for_hosts().start_host(id));
     let alone = setup.start_node(3, Sum(0));
     let (first, others) =
         (group(&hosts, 0), hosts.each_ref().map(|host| host.group(1, [1, 2], Sum(0)).start().unwrap()));
@@ -224,7 +207,7 @@ async fn hang(node: &Node<Sum>, until: Arc<Mutex<Receiver<()>>>) {
 }
 
 pub(crate) async fn hung_state_machine_blocks_no_other_group<E: Engine>() {
-    let host = local_host::<E>(&LocalNetwork::new(), 1, HostConfig::default().threads(1));
+    let host = shop::<E>().host_builder(1).config(HostConfig::default().threads(1)).start().unwrap();
     let start = |number| {
         host.group(number, [1], Sum(0))
             .config(short_heartbeat().apply_on(Some(ApplyOn::Thread)))
@@ -241,7 +224,8 @@ pub(crate) async fn hung_state_machine_blocks_no_other_group<E: Engine>() {
 }
 
 pub(crate) async fn groups_share_request_budget_of_host<E: Engine>() {
-    let host = local_host::<E>(&LocalNetwork::new(), 1, HostConfig::default().request_bytes_max(1 << 10));
+    let host =
+        shop::<E>().host_builder(1).config(HostConfig::default().request_bytes_max(1 << 10)).start().unwrap();
     let groups: Vec<_> = (1..=4).map(|number| host.group(number, [1], Sum(0)).start().unwrap()).collect();
     join_all(groups.iter().map(read_sum)).await;
     // Each request uses at least 128 bytes of the budget.
@@ -260,7 +244,7 @@ pub(crate) async fn groups_share_request_budget_of_host<E: Engine>() {
 }
 
 pub(crate) async fn host_invalid_call_fails_with_remedy<E: Engine>() {
-    let host = local_host::<E>(&LocalNetwork::new(), 1, HostConfig::default());
+    let host = shop::<E>().start_host(1);
     let refusal = |group: Result<Node<Sum>, StartError>| group.unwrap_err().to_string();
     assert!(refusal(host.group(1, [2, 3], Sum(0)).start()).contains("not among the members"));
     assert!(
@@ -276,14 +260,13 @@ pub(crate) async fn host_invalid_call_fails_with_remedy<E: Engine>() {
 }
 
 pub(crate) async fn host_after_last_group_dropped_unlocks_directory<E: Engine>() {
-    let directory = tempfile::tempdir().unwrap();
-    let host = Host::builder("shop", 1).storage(SharedFileLog::open(directory.path()).unwrap()).engine::<E>();
-    let host = host.transport(LocalNetwork::new().transport(1)).start().unwrap();
+    let setup = shop::<E>().for_hosts_on_files();
+    let host = setup.start_host(1);
     let node = host.group(0, [1], Sum(0)).start().unwrap();
     drop(host);
     assert_eq!(add(&node, 3).await, 3, "the group keeps its host");
     drop(node);
-    let log = eventually("the directory is unlocked", async || FileLog::open(directory.path())).await;
+    let log = eventually("the directory is unlocked", async || FileLog::open(setup.directory(1))).await;
     let alone = lone_node("shop", Sum(0)).storage(log).engine::<E>().start().unwrap();
     assert_eq!(read_sum(&alone).await, 3, "a standalone node can open a directory with only group 0");
 }

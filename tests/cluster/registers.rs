@@ -2,17 +2,16 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
-use std::task::{Context, Poll};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use quorate::engine::{Batch, WriteSeq};
-use quorate::local::{LocalNetwork, MemoryLog, MemoryReader};
+use quorate::local::{LocalNetwork, MemoryLog};
 use quorate::registers::{Change, RegisterError, Registers, RegistersConfig};
-use quorate::storage::{DiskSpace, Identity, LogStorage, Recovered, StorageError};
+use quorate::storage::StorageError;
 use quorate::transport::SystemClock;
 use quorate::{FileLog, StartError};
 use tests::TcpNetwork;
+use tests::faulty_log::{DiskFaults, FaultyLog};
 use tests::wait::eventually;
 use tests::{virtual_clock::VirtualClock, watched::Watched};
 
@@ -76,41 +75,6 @@ async fn node_after_disk_loss_recovers_from_peers() {
         Some("kept".into()),
         "the node is accepted with its new disk"
     );
-}
-
-/// An in-memory log that the test can make full, or make panic.
-struct ControlledLog {
-    log: MemoryLog,
-    mode: Arc<AtomicU8>,
-}
-
-const WORKS: u8 = 0;
-const IS_FULL: u8 = 1;
-const PANICS: u8 = 2;
-
-impl LogStorage for ControlledLog {
-    type Reader = MemoryReader;
-
-    fn attach(&mut self, identity: &Identity) -> Result<Recovered, StorageError> {
-        self.log.attach(identity)
-    }
-
-    fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {
-        assert!(self.mode.load(Ordering::Relaxed) != PANICS, "the disk has fallen out");
-        self.log.submit(seq, batch)
-    }
-
-    fn poll_durable(&mut self, cx: &mut Context<'_>) -> Poll<Result<WriteSeq, StorageError>> {
-        self.log.poll_durable(cx)
-    }
-
-    fn room(&self) -> DiskSpace {
-        if self.mode.load(Ordering::Relaxed) == IS_FULL { DiskSpace::Scarce } else { DiskSpace::Ample }
-    }
-
-    fn reader(&self) -> MemoryReader {
-        self.log.reader()
-    }
 }
 
 async fn refusal(config: impl Into<RegistersConfig>) -> String {
@@ -190,33 +154,30 @@ async fn options_at_range_bounds_serve_and_go_idle() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn full_disk_and_panic_are_reported() {
-    let (network, mode) = (LocalNetwork::new(), Arc::new(AtomicU8::new(WORKS)));
+    let (network, disk) = (LocalNetwork::new(), Arc::<DiskFaults>::default());
     let mut nodes = Vec::new();
     for id in 1..=3_u64 {
-        let log = ControlledLog {
-            log: MemoryLog::new(),
-            mode: if id == 1 { mode.clone() } else { Arc::default() },
-        };
+        let log = FaultyLog(MemoryLog::new(), if id == 1 { disk.clone() } else { Arc::default() });
         let settings = RegistersConfig::new("registers", id, [1_u64, 2, 3]);
         nodes.push(Registers::start(settings, log, network.transport(id), SystemClock::new()).await.unwrap());
     }
     let put = |value: &'static str| Change::Put(value.into());
     while nodes[0].change("a", put("1")).await.is_err() {}
 
-    mode.store(IS_FULL, Ordering::Relaxed);
+    disk.used_percent.store(100, Ordering::Relaxed);
     assert_eq!(nodes[0].change("a", put("2")).await, Err(RegisterError::StorageFull));
     let change_id = Registers::new_change_id().unwrap();
     let again = nodes[0].retry_change("a", change_id, put("1")).await;
     assert_eq!(again, Err(RegisterError::Unknown), "the first attempt may have taken effect");
     assert_eq!(nodes[1].change("a", put("2")).await.unwrap().version, 2, "the others continue");
-    mode.store(WORKS, Ordering::Relaxed);
+    disk.used_percent.store(0, Ordering::Relaxed);
     assert_eq!(nodes[0].change("a", put("3")).await.unwrap().version, 3);
 
     assert_eq!(nodes[0].stopped(), None);
-    mode.store(PANICS, Ordering::Relaxed);
+    disk.panics.store(true, Ordering::Relaxed);
     assert_eq!(nodes[0].change("a", put("4")).await, Err(RegisterError::Stopped));
     let cause = nodes[0].stopped().unwrap();
-    assert_eq!(&*cause, "a part of it panicked: the disk has fallen out");
+    assert_eq!(&*cause, "a part of it panicked: the disk has failed");
 }
 
 /// Nodes of 2 different clusters have each other's addresses. Neither finds a majority, and both report the reason.

@@ -1,9 +1,9 @@
 //! The testkit's conformance suites, run on every built-in backend, and on deliberately broken backends that the suites must reject.
 
 mod broken;
+#[path = "../groups/services/counters.rs"]
+mod counters;
 mod engines_and_machines;
-#[path = "../groups/services/jobs.rs"]
-mod jobs;
 mod reopenable_log;
 mod services;
 

@@ -10,9 +10,6 @@ mod alone;
 mod catalogue;
 mod hosted;
 mod incarnations;
-#[path = "../groups/services/jobs.rs"]
-#[allow(dead_code, reason = "the seeded bugs need no flawed database")]
-mod jobs;
 #[cfg(feature = "file")]
 mod older_copy;
 #[path = "../simulation/options.rs"]

@@ -1,16 +1,13 @@
 //! Members with wrong wall clocks: requests are not delayed, nothing expires early, and the member warns.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use quorate::engine::Time;
-use quorate::machine::LogTime;
-use quorate::transport::{Clock, SystemClock, Timer};
+use quorate::transport::{Clock, SystemClock};
 use quorate::{ApplyContext, Node, NodeConfig, StateMachine};
 use tests::ClusterSetup;
 use tests::engines::Needs;
 use tests::selected::{self, Selected};
+use tests::skewed_clock::SkewedClock;
 use tests::wait::Wait;
 
 /// A state machine that responds with the log time of each command.
@@ -27,27 +24,6 @@ impl StateMachine for Times {
     }
 
     quorate::snapshot_with_serde!();
-}
-
-/// A clock whose wall time is ahead by an adjustable number of milliseconds.
-#[derive(Clone, Default)]
-struct SkewedClock {
-    system: SystemClock,
-    ahead_ms: Arc<AtomicI64>,
-}
-
-impl Clock for SkewedClock {
-    fn now(&self) -> Time {
-        self.system.now()
-    }
-
-    fn wall(&self) -> LogTime {
-        LogTime(self.system.wall().0.saturating_add_signed(self.ahead_ms.load(Ordering::Relaxed)))
-    }
-
-    fn timer(&self) -> Box<dyn Timer> {
-        self.system.timer()
-    }
 }
 
 /// The nodes of a cluster, each with its own clock.
@@ -79,7 +55,7 @@ impl Skewed {
     }
 
     fn set_skew(&self, at: usize, ahead_ms: i64) {
-        self.clocks[at].ahead_ms.store(ahead_ms, Ordering::Relaxed);
+        self.clocks[at].set_ahead_ms(ahead_ms);
     }
 
     /// Writes through every member, and asserts that the log time is within 9 s of the real time.
@@ -151,13 +127,13 @@ async fn leader_with_wrong_clock_warns_and_transfers_leadership() {
 async fn log_time_advances_after_a_snapshot_that_is_ahead_of_it() {
     let setup = ClusterSetup::<Selected>::new("clocks", [1]).on_files();
     let clock = SkewedClock::default();
-    clock.ahead_ms.store(HOUR, Ordering::Relaxed);
+    clock.set_ahead_ms(HOUR);
     let start = || setup.builder(1, Times::default()).clock(clock.clone()).start().unwrap();
     let node = start();
     let before = node.propose(()).await.unwrap();
     node.take_snapshot().await.unwrap();
     node.shutdown().await;
-    clock.ahead_ms.store(0, Ordering::Relaxed);
+    clock.set_ahead_ms(0);
     let node = start();
     let began = node.propose(()).await.unwrap();
     assert!(began >= before);

@@ -11,9 +11,8 @@ use metrics::{
     set_default_local_recorder,
 };
 use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
+use quorate::NodeConfig;
 use quorate::config::ApplyOn;
-use quorate::local::{LocalNetwork, SharedMemoryLog};
-use quorate::{Host, NodeConfig};
 use tests::{ClusterSetup, lone_node, selected};
 use tests::{stop, sum::Sum, virtual_clock::VirtualClock};
 use tokio::time::sleep;
@@ -140,9 +139,7 @@ async fn idle_node_refreshes_every_counter() {
 async fn hosted_groups_have_separate_series() {
     let recorder = DebuggingRecorder::new();
     let _recorder = set_default_local_recorder(&recorder);
-    let host =
-        Host::builder("shop", 1).storage(SharedMemoryLog::new()).transport(LocalNetwork::new().transport(1));
-    let host = host.engine::<selected::Selected>().start().unwrap();
+    let host = ClusterSetup::<selected::Selected>::new("shop", [1]).for_hosts().start_host(1);
     let [seven, _eight] = [7, 8].map(|group| host.group(group, [1], Sum::default()).start().unwrap());
     seven.propose(1).await.unwrap();
     let mut proposals = BTreeSet::new();

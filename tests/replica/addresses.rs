@@ -10,7 +10,7 @@ use quorate::engine::{Engine, EntryKind, Time};
 use quorate::machine::{Index, LogTime};
 use quorate::transport::{ConnectionState, Frame, PeerConnection};
 
-use crate::replica::pair::kind;
+use crate::replica::stepped::kind;
 use crate::replica::trio::Trio;
 
 // Frame kinds; see `docs/wire-format.md`.

@@ -6,8 +6,7 @@ use node::AdminRequest;
 use quorate::engine::Engine;
 use quorate::{Error, NodeId};
 
-use crate::replica::pair::Pair;
-use crate::replica::trio::{STEP, Trio};
+use crate::replica::trio::{FOLLOWER, LEADER, STEP, Trio};
 
 // Frame kinds; see `docs/wire-format.md`.
 const ADMIN_REQUEST: u8 = 8;
@@ -20,9 +19,9 @@ fn add(node: u64) -> AdminRequest {
 }
 
 /// Submits `AddLearner` at the follower, and drops the resulting frame of `kind` to node `to`.
-fn ask_and_lose<E: Engine>(to: u64, kind: u8) -> Pair<E> {
-    let mut pair = Pair::<E>::elected();
-    pair.follower.administer(pair.now, add(4), 1);
+fn ask_and_lose<E: Engine>(to: u64, kind: u8) -> Trio<E> {
+    let mut pair = Trio::<E>::pair();
+    pair.members[FOLLOWER].administer(pair.now, add(4), 1);
     let lost = pair.hold_back(|pair| pair.run(8), NodeId(to), kind);
     assert_eq!(lost.len(), 1, "exactly 1 frame was dropped");
     assert!(pair.administered.is_empty());
@@ -33,38 +32,38 @@ pub(crate) fn lost_admin_request_is_retried<E: Engine>() {
     let mut pair = ask_and_lose::<E>(1, ADMIN_REQUEST);
     pair.advance(RETRY_TIME);
     assert_eq!(pair.administered, [(1, Ok(()))]);
-    assert!(pair.follower.engine().membership().contains(NodeId(4)));
+    assert!(pair.members[FOLLOWER].engine().membership().contains(NodeId(4)));
 }
 
 /// The change is applied but the response is lost. The leader resends the response, and does not repeat the change.
 pub(crate) fn lost_admin_response_is_resent<E: Engine>() {
     let mut pair = ask_and_lose::<E>(2, ADMIN_RESPONSE);
-    let last = pair.leader.standing().last;
-    assert!(pair.leader.engine().membership().contains(NodeId(4)), "the change itself is made");
+    let last = pair.members[LEADER].standing().last;
+    assert!(pair.members[LEADER].engine().membership().contains(NodeId(4)), "the change itself is made");
     pair.advance(RETRY_TIME);
     assert_eq!(pair.administered, [(1, Ok(()))]);
-    assert_eq!(pair.leader.standing().last, last, "nothing more went into the log");
+    assert_eq!(pair.members[LEADER].standing().last, last, "nothing more went into the log");
 }
 
 /// A later request arrives although an earlier request was lost. The retry of the earlier request is not mistaken for a duplicate.
 pub(crate) fn overtaken_admin_request_is_still_executed<E: Engine>() {
     let mut pair = ask_and_lose::<E>(1, ADMIN_REQUEST);
-    pair.follower.administer(pair.now, add(5), 2);
+    pair.members[FOLLOWER].administer(pair.now, add(5), 2);
     pair.run(8);
     assert_eq!(pair.administered, [(2, Ok(()))]);
     pair.advance(RETRY_TIME);
     assert_eq!(pair.administered, [(2, Ok(())), (1, Ok(()))]);
-    let membership = pair.follower.engine().membership();
+    let membership = pair.members[FOLLOWER].engine().membership();
     assert!(membership.contains(NodeId(4)) && membership.contains(NodeId(5)));
 }
 
 /// A refusal is lost. The leader resends the refusal, although the request would succeed by now.
 pub(crate) fn lost_admin_refusal_is_resent<E: Engine>() {
-    let mut pair = Pair::<E>::elected();
-    pair.follower.administer(pair.now, AdminRequest::Promote { node: NodeId(4) }, 1);
+    let mut pair = Trio::<E>::pair();
+    pair.members[FOLLOWER].administer(pair.now, AdminRequest::Promote { node: NodeId(4) }, 1);
     let lost = pair.hold_back(|pair| pair.run(8), NodeId(2), ADMIN_RESPONSE);
     assert_eq!(lost.len(), 1);
-    pair.leader.administer(pair.now, add(4), 2);
+    pair.members[LEADER].administer(pair.now, add(4), 2);
     pair.run(8);
     pair.advance(RETRY_TIME);
     let [(2, Ok(())), (1, Err(Error::Refused { reason }))] = &pair.administered[..] else {
@@ -76,8 +75,9 @@ pub(crate) fn lost_admin_refusal_is_resent<E: Engine>() {
 /// No leader is reachable, so the request ends after the request timeout and not after the membership timeout.
 pub(crate) fn admin_request_on_partitioned_member_times_out_early<E: Engine>() {
     let mut pair = ask_and_lose::<E>(2, ADMIN_RESPONSE);
-    pair.apply_all();
-    pair.is_partitioned = true;
+    let committed = pair.members[FOLLOWER].standing().commit;
+    pair.members[FOLLOWER].applied(committed);
+    pair.connect(&[]);
     pair.advance(Duration::from_secs(10));
     let [(1, Err(error @ Error::OutcomeUnknown { reason }))] = &pair.administered[..] else {
         panic!("{:?}", pair.administered);

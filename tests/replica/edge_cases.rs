@@ -10,45 +10,50 @@ use quorate::runtime::Role;
 use quorate::storage::DiskSpace;
 use quorate::{Error, NodeId};
 
-use crate::replica::pair::{Pair, mark, member};
+use crate::replica::stepped::{mark, member};
+use crate::replica::trio::{FOLLOWER, LEADER, Trio};
 
 /// The frame kind of the leader's response to a follower's read.
 const READ_RESPONSE: u8 = 5;
+const FORWARD: u8 = 2;
 
 /// The node stopped after it stored a snapshot from the leader, and before its log recorded the snapshot.
 pub(crate) fn snapshot_newer_than_log_is_installed_at_start<E: Engine>() {
-    let replica = member::<E>(2, 3, Some(mark(100)));
+    let replica = member::<E>(2, 3, Some(mark(100)), Time::ZERO);
     assert_eq!((replica.applied_index(), replica.standing().commit), (Index(100), Index(100)));
 }
 
 /// The state machine was restored from a newer snapshot than the engine knows, and reports that first.
 pub(crate) fn applied_index_ahead_of_engine_is_tolerated<E: Engine>() {
-    let mut pair = Pair::<E>::elected();
-    pair.leader.applied(Index(200));
+    let mut pair = Trio::<E>::pair();
+    pair.members[LEADER].applied(Index(200));
     pair.advance(Duration::from_millis(200));
-    assert!(pair.leader.stopped().is_none());
+    assert!(pair.members[LEADER].stopped().is_none());
 }
 
 /// The leader's response to a read is delayed. The follower restarts, and sends another read with the same ID.
 pub(crate) fn response_to_earlier_incarnation_confirms_no_read<E: Engine>() {
-    let mut pair = Pair::<E>::elected();
-    pair.follower.read(pair.now, 7);
-    let before = pair.leader.standing().commit;
+    let mut pair = Trio::<E>::pair();
+    pair.members[FOLLOWER].read(pair.now, 7);
+    let before = pair.members[LEADER].standing().commit;
     let late = pair.hold_back(|pair| pair.run(8), NodeId(2), READ_RESPONSE);
     let late = late.into_iter().next().expect("the leader answers the read");
 
-    pair.restart_follower();
-    pair.leader.propose(pair.now, Bytes::from_static(b"w"), 1);
+    pair.start(2, pair.disk(2).clone());
+    pair.run(4);
+    pair.propose(1, 1);
     pair.advance(Duration::from_millis(200));
-    let commit = pair.leader.standing().commit;
-    pair.follower.applied(before);
+    let commit = pair.members[LEADER].standing().commit;
+    pair.members[FOLLOWER].applied(before);
     pair.reads.clear();
-    pair.follower.read(pair.now, 8);
+    pair.members[FOLLOWER].read(pair.now, 8);
     let current_response = pair.hold_back(|pair| pair.run(8), NodeId(2), READ_RESPONSE);
-    pair.deliver_to_follower(late);
+    pair.arrive(1, 2, late);
+    pair.run(1);
     assert!(pair.reads.is_empty(), "answered, though {commit} was committed before it was asked");
-    current_response.into_iter().for_each(|frame| pair.deliver_to_follower(frame));
-    pair.apply_all();
+    current_response.into_iter().for_each(|frame| pair.arrive(1, 2, frame));
+    let committed = pair.members[FOLLOWER].standing().commit;
+    pair.members[FOLLOWER].applied(committed);
     pair.run(8);
     assert_eq!(pair.reads, [8], "the response to the new read confirms it");
 }
@@ -56,21 +61,21 @@ pub(crate) fn response_to_earlier_incarnation_confirms_no_read<E: Engine>() {
 /// A command is encoded once: the log write refers to the buffer of the received frame.
 pub(crate) fn received_entries_are_written_without_copy<E: Engine>() {
     const ENGINE_MESSAGE: u8 = 1;
-    let mut pair = Pair::<E>::elected();
-    pair.leader.propose(pair.now, Bytes::from(vec![7; 1 << 10]), 1);
+    let mut pair = Trio::<E>::pair();
+    pair.members[LEADER].propose(pair.now, Bytes::from(vec![7; 1 << 10]), 1);
     // Without a leader, a prepare phase precedes the entries.
     let entries = (0..4).find_map(|_| {
         let frames = pair.hold_back(|pair| pair.run(1), NodeId(2), ENGINE_MESSAGE);
         let (entries, others): (Vec<_>, Vec<_>) =
             frames.into_iter().partition(|frame| !frame.body.is_empty());
-        others.into_iter().for_each(|frame| pair.deliver_to_follower(frame));
+        others.into_iter().for_each(|frame| pair.arrive(1, 2, frame));
         entries.into_iter().next()
     });
     let frame = entries.expect("entries are on their way");
     let frame_body = frame.body.clone();
-    pair.follower.receive(pair.now, NodeId(1), frame);
-    pair.follower.advance(pair.now, LogTime::ZERO);
-    let (_, batch) = pair.follower.outputs().write.take().expect("the entries are written");
+    pair.members[FOLLOWER].receive(pair.now, NodeId(1), frame);
+    pair.members[FOLLOWER].advance(pair.now, LogTime::ZERO);
+    let (_, batch) = pair.members[FOLLOWER].outputs().write.take().expect("the entries are written");
     let bodies: Vec<_> = batch
         .ops()
         .iter()
@@ -88,24 +93,23 @@ pub(crate) fn received_entries_are_written_without_copy<E: Engine>() {
 
 /// A leader that has stepped down in its own term refuses forwarded commands, while its follower still considers it the leader.
 pub(crate) fn refused_proposal_is_retried_with_backoff<E: Engine>() {
-    let mut pair = Pair::<E>::elected();
-    pair.drops_incoming = true;
-    while pair.leader.standing().role == Role::Leader {
+    let mut pair = Trio::<E>::pair();
+    pair.drop_incoming(1);
+    while pair.members[LEADER].standing().role == Role::Leader {
         pair.advance(Duration::from_millis(20));
     }
-    pair.drops_incoming = false;
-    assert_eq!(pair.follower.standing().leader, Some(NodeId(1)), "the follower does not know yet");
-    pair.follower.propose(pair.now, Bytes::from_static(b"w"), 1);
-    pair.forwards = 0;
-    pair.run(200);
-    assert!((1..=2).contains(&pair.forwards), "forwarded {} times at one moment", pair.forwards);
+    pair.connect(&[1, 2]);
+    assert_eq!(pair.members[FOLLOWER].standing().leader, Some(NodeId(1)), "the follower does not know yet");
+    pair.propose(2, 1);
+    let forwards = pair.with_copies(FORWARD, 1, |pair| pair.run(200));
+    assert!((1..=2).contains(&forwards), "forwarded {forwards} times at one moment");
 }
 
 /// The read index is known, but the state machine never reaches it.
 pub(crate) fn read_with_hung_state_machine_times_out<E: Engine>() {
-    let mut pair = Pair::<E>::elected();
+    let mut pair = Trio::<E>::pair();
     pair.write(1);
-    pair.leader.read(pair.now, 9);
+    pair.members[LEADER].read(pair.now, 9);
     pair.run(8);
     assert!(pair.reads.is_empty(), "nothing was applied");
     for _ in 0..60 {
@@ -116,20 +120,20 @@ pub(crate) fn read_with_hung_state_machine_times_out<E: Engine>() {
 
 /// The proposal reaches the replica after its deadline.
 pub(crate) fn expired_proposal_is_not_appended<E: Engine>() {
-    let mut pair = Pair::<E>::elected();
-    let (proposed_at, before) = (pair.now, pair.leader.standing().last);
+    let mut pair = Trio::<E>::pair();
+    let (proposed_at, before) = (pair.now, pair.members[LEADER].standing().last);
     pair.advance(Duration::from_secs(6));
-    pair.leader.propose(proposed_at, Bytes::from_static(b"w"), 1);
+    pair.members[LEADER].propose(proposed_at, Bytes::from_static(b"w"), 1);
     pair.run(8);
     assert!(matches!(pair.failed[..], [(1, Error::NoLeader { .. })]), "{:?}", pair.failed);
-    assert_eq!(pair.leader.standing().last, before);
+    assert_eq!(pair.members[LEADER].standing().last, before);
 }
 
 /// Durable entries are evicted from memory even if they are not applied yet. They are loaded from disk later.
 pub(crate) fn hung_state_machine_keeps_memory_within_budgets<E: Engine>() {
-    let mut pair = Pair::<E>::elected();
+    let mut pair = Trio::<E>::pair();
     for ticket in 0..100 {
-        pair.leader.propose(pair.now, Bytes::from(vec![7; 1 << 20]), ticket);
+        pair.members[LEADER].propose(pair.now, Bytes::from(vec![7; 1 << 20]), ticket);
         pair.run(8);
     }
     let queued = |work: &&ApplyWork<u8>| matches!(work, ApplyWork::Entry { .. });
@@ -138,9 +142,13 @@ pub(crate) fn hung_state_machine_keeps_memory_within_budgets<E: Engine>() {
         (1..=18).contains(&queued),
         "{queued} entries of 1 MiB wait for the state machine, which may have 16 MiB"
     );
-    assert!(pair.leader.cached_bytes() <= 65 << 20, "{} bytes are cached", pair.leader.cached_bytes());
-    assert!(pair.leader.standing().commit >= Index(100));
-    assert_eq!(pair.leader.applied_index(), Index(0));
+    assert!(
+        pair.members[LEADER].cached_bytes() <= 65 << 20,
+        "{} bytes are cached",
+        pair.members[LEADER].cached_bytes()
+    );
+    assert!(pair.members[LEADER].standing().commit >= Index(100));
+    assert_eq!(pair.members[LEADER].applied_index(), Index(0));
     assert!(pair.now > Time::ZERO);
 }
 
@@ -148,60 +156,63 @@ pub(crate) fn hung_state_machine_keeps_memory_within_budgets<E: Engine>() {
 /// The test drops the leadership transfer request.
 pub(crate) fn leader_with_full_disk_refuses_all_proposals<E: Engine>() {
     const ENGINE_MESSAGE: u8 = 1;
-    let mut pair = Pair::<E>::elected();
+    let mut pair = Trio::<E>::pair();
     pair.write(1);
-    let before = pair.leader.standing().last;
-    pair.leader.set_room(DiskSpace::Scarce);
-    pair.leader.propose(pair.now, Bytes::from_static(b"here"), 2);
-    pair.follower.propose(pair.now, Bytes::from_static(b"there"), 3);
+    let before = pair.members[LEADER].standing().last;
+    pair.members[LEADER].set_room(DiskSpace::Scarce);
+    pair.propose(1, 2);
+    pair.propose(2, 3);
     pair.hold_back(|pair| pair.run(8), NodeId(2), ENGINE_MESSAGE);
     assert_eq!(pair.failed, [(2, Error::StorageFull), (3, Error::StorageFull)]);
     assert!(!Error::StorageFull.may_have_happened());
-    assert_eq!(pair.leader.standing().last, before, "nothing new is in the log");
-    assert!(pair.leader.stopped().is_none());
-    pair.leader.set_room(DiskSpace::Ample);
+    assert_eq!(pair.members[LEADER].standing().last, before, "nothing new is in the log");
+    assert!(pair.members[LEADER].stopped().is_none());
+    pair.members[LEADER].set_room(DiskSpace::Ample);
     // The leader proposes nothing until the leadership transfer times out.
     pair.advance(Duration::from_secs(2));
-    let resumed = pair.leader.standing().last;
-    pair.follower.propose(pair.now, Bytes::from_static(b"after"), 4);
+    let resumed = pair.members[LEADER].standing().last;
+    pair.propose(2, 4);
     pair.run(8);
-    assert_eq!((pair.failed.len(), pair.leader.standing().last), (2, resumed.next()));
-    assert!(pair.leader.notes().iter().any(|note| note.contains("has room again")));
+    assert_eq!((pair.failed.len(), pair.members[LEADER].standing().last), (2, resumed.next()));
+    assert!(pair.members[LEADER].notes().iter().any(|note| note.contains("has room again")));
 }
 
 /// A member with free space becomes leader, and appends its own pending proposal.
 pub(crate) fn leader_with_full_disk_transfers_leadership<E: Engine>() {
-    let mut pair = Pair::<E>::elected();
+    let mut pair = Trio::<E>::pair();
     pair.write(1);
-    let before = pair.follower.standing().last;
-    pair.leader.set_room(DiskSpace::Scarce);
-    pair.leader.propose(pair.now, Bytes::from_static(b"here"), 2);
-    pair.follower.propose(pair.now, Bytes::from_static(b"there"), 3);
+    let before = pair.members[FOLLOWER].standing().last;
+    pair.members[LEADER].set_room(DiskSpace::Scarce);
+    pair.propose(1, 2);
+    // The follower learns of the transfer before it can forward its proposal.
+    pair.round();
+    pair.propose(2, 3);
     pair.run(20);
     assert_eq!(pair.failed, [(2, Error::StorageFull)]);
-    assert_eq!(pair.follower.standing().role, Role::Leader);
-    assert_eq!(pair.leader.standing().leader, Some(NodeId(2)));
+    assert_eq!(pair.members[FOLLOWER].standing().role, Role::Leader);
+    assert_eq!(pair.members[LEADER].standing().leader, Some(NodeId(2)));
     // The no-op of the new term, and the proposal.
-    assert_eq!(pair.follower.standing().last, before.next().next());
+    assert_eq!(pair.members[FOLLOWER].standing().last, before.next().next());
 }
 
 /// While the leader defers the commit notice, the commit index goes with the next entry. Afterwards it goes in its own message.
 pub(crate) fn deferred_commit_index_is_piggybacked_or_flushed<E: Engine>() {
-    let mut pair = Pair::<E>::elected();
-    let commits = |pair: &Pair<E>| (pair.leader.standing().commit, pair.follower.standing().commit);
+    let mut pair = Trio::<E>::pair();
+    let commits =
+        |pair: &Trio<E>| (pair.members[LEADER].standing().commit, pair.members[FOLLOWER].standing().commit);
     pair.run(8);
     let (before, follower_commit) = commits(&pair);
     assert_eq!(before, follower_commit);
 
-    pair.leader.defer_commit_notice(true);
+    pair.members[LEADER].defer_commit_notice(true);
     for count in 1..=3 {
         pair.write(count);
         let entry = Index(before.0 + u64::from(count));
         assert_eq!(commits(&pair), (entry, entry.prev()));
-        assert!(pair.leader.has_news());
+        assert!(pair.members[LEADER].has_news());
     }
-    pair.leader.defer_commit_notice(false);
+    pair.members[LEADER].defer_commit_notice(false);
     pair.run(1);
     assert_eq!(commits(&pair), (Index(before.0 + 3), Index(before.0 + 3)));
-    assert!(!pair.leader.has_news());
+    assert!(!pair.members[LEADER].has_news());
 }

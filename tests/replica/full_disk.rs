@@ -2,29 +2,27 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use quorate::NodeId;
 use quorate::engine::Engine;
 use quorate::runtime::Role;
 use quorate::storage::DiskSpace;
 
-use crate::replica::pair::Pair;
-use crate::replica::trio::Trio;
+use crate::replica::trio::{FOLLOWER, LEADER, Trio};
 
 /// The follower accepts no entries, because its votes would have to wait behind their writes.
 pub(crate) fn follower_with_full_disk_refuses_entries_and_keeps_following<E: Engine>() {
-    let mut pair = Pair::<E>::elected();
+    let mut pair = Trio::<E>::pair();
     pair.write(1);
-    let before = pair.follower.standing().last;
-    pair.follower.set_room(DiskSpace::Spent);
-    pair.leader.propose(pair.now, Bytes::from_static(b"meanwhile"), 2);
+    let before = pair.members[FOLLOWER].standing().last;
+    pair.members[FOLLOWER].set_room(DiskSpace::Spent);
+    pair.propose(1, 2);
     pair.advance(Duration::from_secs(5));
-    let status = pair.follower.standing();
+    let status = pair.members[FOLLOWER].standing();
     assert_eq!((status.role, status.leader, status.last), (Role::Follower, Some(NodeId(1)), before));
-    assert_eq!(pair.leader.standing().last, before.next());
-    pair.follower.set_room(DiskSpace::Scarce);
+    assert_eq!(pair.members[LEADER].standing().last, before.next());
+    pair.members[FOLLOWER].set_room(DiskSpace::Scarce);
     pair.advance(Duration::from_secs(1));
-    assert_eq!(pair.follower.standing().last, before.next());
+    assert_eq!(pair.members[FOLLOWER].standing().last, before.next());
 }
 
 /// Multi-Paxos can elect a member that lacks entries. A member with a full disk cannot store them, so it never reaches the point where it

@@ -6,19 +6,18 @@ use node::AdminRequest;
 use quorate::engine::Engine;
 use quorate::runtime::Role;
 
-use crate::replica::pair::Pair;
-use crate::replica::trio::Trio;
+use crate::replica::trio::{FOLLOWER, LEADER, Trio};
 
 /// No time passes, so no election timeout expires.
 pub(crate) fn stopping_leader_transfers_leadership<E: Engine>() {
-    let mut pair = Pair::<E>::elected();
-    let generation = pair.leader.standing().generation;
-    pair.leader.hand_over(pair.now);
-    assert!(!pair.leader.is_quiet(), "the leader waits for its successor");
+    let mut pair = Trio::<E>::pair();
+    let generation = pair.members[LEADER].standing().generation;
+    pair.members[LEADER].hand_over(pair.now);
+    assert!(!pair.members[LEADER].is_quiet(), "the leader waits for its successor");
     pair.run(20);
-    assert_eq!(pair.follower.standing().role, Role::Leader);
-    assert!(pair.leader.is_quiet());
-    assert_eq!(pair.leader.why_leadership_ended(pair.now, generation), "it transferred leadership");
+    assert_eq!(pair.members[FOLLOWER].standing().role, Role::Leader);
+    assert!(pair.members[LEADER].is_quiet());
+    assert_eq!(pair.members[LEADER].why_leadership_ended(pair.now, generation), "it transferred leadership");
 }
 
 /// No proposal waits for a heartbeat, on any member and in any phase of the transfer.

@@ -10,7 +10,6 @@ mod leadership;
 /// Only Raft removes entries from a log; a slot of Paxos is overwritten in place.
 #[cfg(feature = "raft")]
 mod overwritten;
-mod pair;
 mod placement;
 mod rolled_back;
 mod sessions;

@@ -9,7 +9,7 @@ use quorate::storage::DiskSpace;
 use quorate::transport::{Frame, TransportEvent};
 use quorate::{NodeConfig, NodeId};
 
-use crate::replica::pair::kind;
+use crate::replica::stepped::kind;
 use crate::replica::trio::{HANDSHAKE, STEP, Trio};
 
 const SECOND: Duration = Duration::from_secs(1);

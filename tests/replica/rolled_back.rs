@@ -7,7 +7,7 @@ use quorate::engine::Engine;
 use quorate::machine::LogTime;
 use quorate::transport::{Frame, TransportEvent};
 
-use crate::replica::pair::kind;
+use crate::replica::stepped::kind;
 use crate::replica::trio::{STEP, Trio};
 
 const A_WHILE: Duration = Duration::from_secs(10);

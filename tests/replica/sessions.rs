@@ -9,8 +9,8 @@ use quorate::machine::{Index, LogTime};
 use quorate::storage::SessionOp;
 use tests::sum::Sum;
 
-use crate::replica::pair::member;
 use crate::replica::stepped::SteppedReplica;
+use crate::replica::stepped::member;
 
 /// A single-node cluster with a wall clock and a real [`Applier`].
 struct SingleNode<E: Engine> {
@@ -44,7 +44,7 @@ impl<E: Engine> SingleNode<E> {
 }
 
 pub(crate) fn ended_sessions_are_dropped_without_writes<E: Engine>() {
-    let replica = member::<E>(1, 1, None);
+    let replica = member::<E>(1, 1, None, Time::ZERO);
     let applier = Applier::new(Sum::default(), replica.engine().membership().clone());
     let mut alone = SingleNode { replica, applier, now: Time::ZERO };
     alone.advance(Duration::from_secs(5));

@@ -6,13 +6,13 @@ use std::ops::{Deref, DerefMut};
 use bytes::Bytes;
 use node::{ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, Outputs, Replica, ReplicaSetup};
 use quorate::admin::Membership;
-use quorate::engine::{Engine, Entry, SnapshotMark, Time};
+use quorate::engine::{Engine, Entry, Generation, SnapshotMark, Time};
 use quorate::machine::{Index, LogTime};
 use quorate::runtime::{ClusterName, StoreId};
 use quorate::storage::{Identity, Recovered};
 use quorate::transport::{Frame, Incarnation, TransportEvent};
 use quorate::{NodeConfig, NodeId};
-use testkit::protocol::EngineDisk;
+use testkit::protocol::{EngineDisk, voters};
 
 /// A snapshot: its mark, and the first byte of each applied command.
 type Snapshot = (SnapshotMark, Vec<u8>);
@@ -178,4 +178,37 @@ impl<E: Engine> DerefMut for SteppedReplica<E> {
     fn deref_mut(&mut self) -> &mut Self::Target {
         &mut self.replica
     }
+}
+
+/// The store ID of every [`member`].
+const STORE: StoreId = StoreId(1);
+
+/// Returns a membership of the voters 1 to `count`, with their store IDs recorded.
+fn bootstrapped(count: u64) -> Membership {
+    (1..=count)
+        .fold(voters(1..=count), |members, id| members.with_store(NodeId(id), STORE).expect("a member"))
+}
+
+/// Returns the mark of a snapshot at `index`, in the first generation of a 3-node cluster.
+pub(crate) fn mark(index: u64) -> SnapshotMark {
+    let generation = Generation::new(1, NodeId(1));
+    SnapshotMark { index: Index(index), generation, membership: bootstrapped(3) }
+}
+
+/// Starts member `id` of `count` members, with an empty log and an optional snapshot.
+pub(crate) fn member<E: Engine>(
+    id: u64,
+    count: u64,
+    snapshot: Option<SnapshotMark>,
+    now: Time,
+) -> SteppedReplica<E> {
+    let mut store = Store::empty(STORE, false);
+    store.snapshot = snapshot.map(|mark| (mark, Vec::new()));
+    let (config, engine) = (NodeConfig::default(), E::Options::default());
+    SteppedReplica::start(id, Incarnation(1), store, bootstrapped(count), config, engine, now)
+}
+
+/// Returns a frame's message kind: the first byte of its head, without the highest bit, which only marks the encoding of an entry.
+pub(crate) fn kind(frame: &Frame) -> u8 {
+    frame.head.first().copied().unwrap_or_default() & 0x7f
 }

@@ -1,25 +1,29 @@
 //! [`Trio`]: the 3 initial members of a cluster on any engine, with a network that can be partitioned and disks that can be lost.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use node::{Action, AdminRequest, OutgoingFrame};
+use node::{Action, AdminRequest, ApplyWork, OutgoingFrame};
 use quorate::admin::Membership;
 use quorate::engine::{Engine, Time};
-use quorate::machine::LogTime;
-use quorate::runtime::StoreId;
+use quorate::machine::{Index, LogTime};
+use quorate::runtime::{Role, StoreId};
 use quorate::storage::SessionOp;
 use quorate::transport::{Frame, Incarnation, Lane, TransportEvent};
 use quorate::{Error, NodeConfig, NodeId};
 use testkit::protocol::voters;
 
-use crate::replica::pair::kind;
-use crate::replica::stepped::{SteppedReplica, Store};
+use crate::replica::stepped::{SteppedReplica, Store, kind, member};
+
+/// The positions of nodes 1 and 2 in the members of [`Trio::pair`].
+pub(crate) const LEADER: usize = 0;
+pub(crate) const FOLLOWER: usize = 1;
 
 /// A cluster of 3 replicas in virtual time, which a test steps by hand.
 pub(crate) struct Trio<E: Engine> {
-    members: BTreeMap<u64, SteppedReplica<E>>,
+    /// The nodes, in the order of their IDs.
+    pub(crate) members: Vec<SteppedReplica<E>>,
     pub(crate) now: Time,
     /// The disconnected nodes.
     cut: BTreeSet<u64>,
@@ -41,12 +45,21 @@ pub(crate) struct Trio<E: Engine> {
     pub(crate) config: NodeConfig,
     /// The tickets of the acknowledged commands.
     answered: BTreeSet<u8>,
-    /// The number of reads that became ready to execute.
-    pub(crate) reads: usize,
-    /// The errors of the failed commands, by ticket.
-    failed: BTreeMap<u8, Error>,
-    /// The outcomes of the admin requests, in order.
-    administered: Vec<Result<(), Error>>,
+    /// The tickets of the reads that became ready to execute.
+    pub(crate) reads: Vec<u8>,
+    pub(crate) failed_reads: Vec<(u8, Error)>,
+    /// The failed commands, with their tickets.
+    pub(crate) failed: Vec<(u8, Error)>,
+    /// The outcomes of the admin requests, with their tickets.
+    pub(crate) administered: Vec<(u64, Result<(), Error>)>,
+    /// The outcomes of the requested snapshots, with their tickets.
+    pub(crate) snapshots: Vec<(u64, Result<Index, Error>)>,
+    /// Whether the test plays the state machines.
+    applies_by_hand: bool,
+    /// The work for the state machine of node 1, if the test plays the state machines.
+    pub(crate) applying: Vec<ApplyWork<u8>>,
+    /// The receiver and the kind of the frames to hold back, and those frames.
+    held_back: Option<(NodeId, u8, Vec<Frame>)>,
     /// The last store ID that was assigned.
     disks: u128,
     /// True if a node may stop without failing the test.
@@ -72,8 +85,26 @@ impl<E: Engine> Trio<E> {
 
     /// Starts nodes 1, 2 and 3 on new disks, with this configuration.
     pub(crate) fn with_config(store_base: u128, config: NodeConfig) -> Self {
-        let mut trio = Self {
-            members: BTreeMap::new(),
+        let mut trio = Self::unstarted(store_base, config);
+        (1..=3).for_each(|id| trio.start_on_new_disk(id));
+        trio
+    }
+
+    /// Starts only nodes 1 and 2, and the test plays their state machines. Node 1 leads, if the engine has a leader.
+    pub(crate) fn pair() -> Self {
+        let mut pair = Self::unstarted(0, NodeConfig::default());
+        pair.applies_by_hand = true;
+        // Only the election timeout of node 1 has expired.
+        pair.now = Time::ZERO + Duration::from_secs(3);
+        pair.members = vec![member(1, 3, None, Time::ZERO), member(2, 3, None, pair.now)];
+        pair.run(20);
+        assert_eq!(pair.replica(1).standing().role == Role::Leader, E::CAPABILITIES.leader);
+        pair
+    }
+
+    fn unstarted(store_base: u128, config: NodeConfig) -> Self {
+        Self {
+            members: Vec::new(),
             now: Time::ZERO + STEP,
             cut: BTreeSet::new(),
             drops_incoming: BTreeSet::new(),
@@ -85,15 +116,18 @@ impl<E: Engine> Trio<E> {
             delayed: Vec::new(),
             config,
             answered: BTreeSet::new(),
-            reads: 0,
-            failed: BTreeMap::new(),
+            reads: Vec::new(),
+            failed_reads: Vec::new(),
+            failed: Vec::new(),
+            snapshots: Vec::new(),
+            applies_by_hand: false,
+            applying: Vec::new(),
+            held_back: None,
             administered: Vec::new(),
             disks: store_base,
             may_stop: false,
             recorded: None,
-        };
-        (1..=3).for_each(|id| trio.start_on_new_disk(id));
-        trio
+        }
     }
 
     /// Starts a trio and commits command 1. Also returns the leader's ID.
@@ -139,32 +173,34 @@ impl<E: Engine> Trio<E> {
 
     fn start_with_members(&mut self, id: u64, disk: Store, initial_members: Membership) {
         let (now, config, engine) = (self.now, self.config.clone(), E::Options::default());
-        self.members.insert(
-            id,
-            SteppedReplica::start(id, Incarnation(now.0), disk, initial_members, config, engine, now),
-        );
+        let started =
+            SteppedReplica::start(id, Incarnation(now.0), disk, initial_members, config, engine, now);
+        match self.members.get_mut(id as usize - 1) {
+            Some(earlier) => *earlier = started,
+            None => self.members.push(started),
+        }
     }
 
     pub(crate) fn disk(&self, id: u64) -> &Store {
-        &self.members[&id].store
+        &self.replica(id).store
     }
 
     /// Returns the first byte of each command that node `id` has applied.
     pub(crate) fn applied(&self, id: u64) -> &[u8] {
-        &self.members[&id].state
+        &self.replica(id).state
     }
 
     pub(crate) fn replica(&self, id: u64) -> &SteppedReplica<E> {
-        &self.members[&id]
+        &self.members[id as usize - 1]
     }
 
     pub(crate) fn replica_mut(&mut self, id: u64) -> &mut SteppedReplica<E> {
-        self.members.get_mut(&id).unwrap()
+        &mut self.members[id as usize - 1]
     }
 
     /// Connects the nodes `ids` to each other, and disconnects all other nodes.
     pub(crate) fn connect(&mut self, ids: &[u64]) {
-        self.cut = self.members.keys().filter(|id| !ids.contains(id)).copied().collect();
+        self.cut = (1..=self.members.len() as u64).filter(|id| !ids.contains(id)).collect();
         self.drops_incoming.clear();
     }
 
@@ -211,6 +247,13 @@ impl<E: Engine> Trio<E> {
         std::mem::take(&mut self.matched)
     }
 
+    /// Runs `during`, and holds back and returns the frames of `kind` to node `to`.
+    pub(crate) fn hold_back(&mut self, during: impl FnOnce(&mut Self), to: NodeId, kind: u8) -> Vec<Frame> {
+        self.held_back = Some((to, kind, Vec::new()));
+        during(self);
+        self.held_back.take().unwrap().2
+    }
+
     /// Delivers a message from node 4, which is not an initial member, confirming that the store of node `id` is the one on record.
     pub(crate) fn connect_to_node_4(&mut self, id: u64) {
         let store_id = self.disk(id).id.0.to_le_bytes();
@@ -222,22 +265,18 @@ impl<E: Engine> Trio<E> {
     #[cfg(feature = "raft")]
     pub(crate) fn connect_joining_node(&mut self, id: u64) {
         self.start_fourth(false);
-        self.members.get_mut(&id).unwrap().arrival(
-            self.now,
-            LogTime::ZERO,
-            TransportEvent::Connected(NodeId(4)),
-        );
+        self.members[id as usize - 1].arrival(self.now, LogTime::ZERO, TransportEvent::Connected(NodeId(4)));
     }
 
     /// Proposes a 1-byte command at node `id`. The byte is also the ticket under which the outcome is recorded.
     pub(crate) fn propose(&mut self, id: u64, command: u8) {
-        self.members.get_mut(&id).unwrap().propose(self.now, Bytes::copy_from_slice(&[command]), command);
+        self.members[id as usize - 1].propose(self.now, Bytes::copy_from_slice(&[command]), command);
     }
 
     /// Proposes a command of `bytes` bytes, whose outcome the test ignores.
     #[cfg(feature = "raft")]
     pub(crate) fn propose_long(&mut self, id: u64, bytes: usize) {
-        self.members.get_mut(&id).unwrap().propose(self.now, vec![0; bytes].into(), 0);
+        self.members[id as usize - 1].propose(self.now, vec![0; bytes].into(), 0);
     }
 
     /// Proposes a request of a session. Its outcome is recorded under `ticket`.
@@ -263,22 +302,22 @@ impl<E: Engine> Trio<E> {
         self.ask(id, admin_request.clone());
         let before = self.administered.len();
         self.advance(Duration::from_secs(10));
-        assert_eq!(self.administered[before..], [Ok(())], "{}: {admin_request:?}", E::NAME);
+        assert_eq!(self.administered[before..], [(0, Ok(()))], "{}: {admin_request:?}", E::NAME);
     }
 
     /// Submits an admin request at node `id`.
     pub(crate) fn ask(&mut self, id: u64, admin_request: AdminRequest) {
-        self.members.get_mut(&id).unwrap().administer(self.now, admin_request, 0);
+        self.members[id as usize - 1].administer(self.now, admin_request, 0);
     }
 
     /// Submits a forced admin request at node `id`.
     pub(crate) fn force(&mut self, id: u64, admin_request: AdminRequest) {
-        self.members.get_mut(&id).unwrap().force(self.now, admin_request, 0);
+        self.members[id as usize - 1].force(self.now, admin_request, 0);
     }
 
     /// Returns the outcome of the admin request that completed last.
     pub(crate) fn last_administered(&self) -> Option<&Result<(), Error>> {
-        self.administered.last()
+        self.administered.last().map(|(_, outcome)| outcome)
     }
 
     /// Returns the ID of the leader that node `id` knows, or 0.
@@ -291,7 +330,7 @@ impl<E: Engine> Trio<E> {
     }
 
     pub(crate) fn failure(&self, ticket: u8) -> Option<&Error> {
-        self.failed.get(&ticket)
+        self.failed.iter().rfind(|(failed, _)| *failed == ticket).map(|(_, error)| error)
     }
 
     /// Advances time by `time`, and runs 6 rounds per [`STEP`].
@@ -318,35 +357,59 @@ impl<E: Engine> Trio<E> {
         }
     }
 
+    /// Runs enough rounds for this number of round trips with disk writes. No time passes.
+    pub(crate) fn run(&mut self, round_trips: usize) {
+        (0..4 * round_trips).for_each(|_| self.round());
+    }
+
+    /// Proposes a command at node 1, and runs enough rounds to commit it.
+    pub(crate) fn write(&mut self, ticket: u8) {
+        self.propose(1, ticket);
+        self.run(8);
+    }
+
     /// Polls every node once, and then delivers the frames. No time passes.
     pub(crate) fn round(&mut self) {
-        let ids: Vec<u64> = self.members.keys().copied().filter(|id| self.suspended != Some(*id)).collect();
+        let ids: Vec<u64> =
+            (1..=self.members.len() as u64).filter(|id| self.suspended != Some(*id)).collect();
         let sent = ids.into_iter().map(|id| (id, self.poll(id))).collect::<Vec<_>>();
         sent.into_iter().for_each(|(from, frames)| self.deliver(from, frames));
     }
 
     /// Polls node `id`, executes its outputs, and returns its outgoing frames.
     fn poll(&mut self, id: u64) -> Vec<OutgoingFrame> {
-        let (now, member) = (self.now, self.members.get_mut(&id).unwrap());
+        let (now, member) = (self.now, &mut self.members[id as usize - 1]);
         let out = member.poll(now, LogTime::ZERO, self.stalled == Some(id));
         assert!(self.may_stop || member.stopped().is_none(), "{:?}", member.stopped());
-        out.apply.into_iter().for_each(|work| member.apply(now, work, &mut self.answered));
+        if !self.applies_by_hand {
+            out.apply.into_iter().for_each(|work| member.apply(now, work, &mut self.answered));
+        } else if id == 1 {
+            self.applying.extend(out.apply);
+        }
         for action in out.actions {
             match action {
                 Action::Load(load) => member.load(now, &load),
                 Action::ReadChunk(read) => member.read_chunk(now, &read),
                 Action::WriteChunk(write) => member.write_chunk(now, write),
-                Action::AnswerAdmin(_, end) => self.administered.push(end),
-                Action::AnswerSnapshot(..) | Action::SetAddress(..) | Action::SetStore(..) => {}
+                Action::AnswerAdmin(ticket, end) => self.administered.push((ticket, end)),
+                Action::AnswerSnapshot(ticket, end) => self.snapshots.push((ticket, end)),
+                Action::SetAddress(..) | Action::SetStore(..) => {}
             }
         }
         self.failed.extend(out.failed);
-        self.reads += out.reads.len();
+        self.reads.extend(out.reads);
+        self.failed_reads.extend(out.failed_reads);
         out.frames
     }
 
     fn deliver(&mut self, from: u64, frames: Vec<OutgoingFrame>) {
         for OutgoingFrame { to, lane, frame, .. } in frames {
+            if let Some((_, _, held)) =
+                self.held_back.as_mut().filter(|it| (it.0, it.1) == (to, kind(&frame)))
+            {
+                held.push(frame);
+                continue;
+            }
             let cut = [from, to.0].iter().any(|id| self.cut.contains(id));
             let is_dropped = self.drops_incoming.contains(&to.0) && kind(&frame) != STORE_QUERY;
             let copies = self.copies.filter(|(copied, _)| kind(&frame) == *copied);
@@ -360,11 +423,11 @@ impl<E: Engine> Trio<E> {
         }
     }
 
-    fn arrive(&mut self, from: u64, to: u64, frame: Frame) {
+    pub(crate) fn arrive(&mut self, from: u64, to: u64, frame: Frame) {
         if self.suspended == Some(to) {
             return self.delayed.push((self.now, from, to, frame));
         }
-        let Some(member) = self.members.get_mut(&to) else { return }; // the node was never started
+        let Some(member) = self.members.get_mut(to as usize - 1) else { return }; // the node was never started
         self.recorded.iter_mut().for_each(|recorded| recorded.push((from, to, frame.clone())));
         member.receive(self.now, NodeId(from), frame);
     }

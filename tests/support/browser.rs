@@ -7,8 +7,6 @@ use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
-use std::thread::sleep;
-use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -29,8 +27,7 @@ pub struct Browser {
     profile: TempDir,
 }
 
-/// The longest time for which [`Browser::wait_for`] waits.
-const TIMEOUT: Duration = Duration::from_secs(30);
+use crate::wait::eventually_blocking;
 
 fn find() -> Option<PathBuf> {
     let directories: Vec<PathBuf> = env::split_paths(&env::var_os("PATH")?).collect();
@@ -103,12 +100,9 @@ impl Browser {
 
     /// Waits until the JavaScript expression `condition` is true.
     pub fn wait_for(&mut self, condition: &str) {
-        let begun = Instant::now();
-        while self.value(condition) != true {
-            let text = self.value("document.body?.innerText");
-            assert!(begun.elapsed() < TIMEOUT, "not true in time: {condition}\n{text}");
-            sleep(Duration::from_millis(50));
-        }
+        eventually_blocking(condition, || {
+            if self.value(condition) == true { Ok(()) } else { Err(self.value("document.body?.innerText")) }
+        });
     }
 
     /// Navigates to `url`. The page may still be loading on return.

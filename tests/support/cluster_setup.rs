@@ -7,11 +7,14 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use quorate::engine::AutoEngine;
-use quorate::local::{LocalNetwork, LocalTransport, MemoryLog};
+use quorate::host::HostBuilder;
+#[cfg(feature = "file")]
+use quorate::host::SharedFileLog;
+use quorate::local::{LocalNetwork, LocalTransport, MemoryLog, SharedMemoryLog};
 use quorate::runtime::EngineChoice;
-use quorate::storage::LogStorage;
+use quorate::storage::{GroupStorage, LogStorage};
 use quorate::transport::Transport;
-use quorate::{Builder, Node, NodeConfig, StartError, StateMachine};
+use quorate::{Builder, Host, Node, NodeConfig, StartError, StateMachine};
 #[cfg(feature = "file")]
 use quorate::{FileLog, config::FileLogConfig};
 use tempfile::TempDir;
@@ -68,8 +71,28 @@ impl<E, L, T> ClusterSetup<E, L, T> {
     /// Keeps the log of each node in its [`directory`](Self::directory), so that it survives a restart.
     #[cfg(feature = "file")]
     pub fn on_files(self) -> ClusterSetup<E, FileLog, T> {
+        self.logs(|path| {
+            FileLog::open_with_config(path, short_segments()).expect("the directory is unlocked")
+        })
+    }
+
+    /// Describes hosts whose logs are in memory.
+    pub fn for_hosts(self) -> ClusterSetup<E, SharedMemoryLog, T> {
+        self.logs(|_| SharedMemoryLog::new())
+    }
+
+    /// Describes hosts whose logs are in their [`directory`](Self::directory).
+    #[cfg(feature = "file")]
+    pub fn for_hosts_on_files(self) -> ClusterSetup<E, SharedFileLog, T> {
+        self.logs(|path| {
+            SharedFileLog::open_with_config(path, short_segments()).expect("the directory is unlocked")
+        })
+    }
+
+    /// Calls `log` with the directory of each node or host that starts.
+    pub fn logs<L2>(self, log: fn(&Path) -> L2) -> ClusterSetup<E, L2, T> {
         let Self { name, members, config, network, root, transport, engine, .. } = self;
-        ClusterSetup { name, members, config, network, root, log: open_file_log, transport, engine }
+        ClusterSetup { name, members, config, network, root, log, transport, engine }
     }
 
     /// Connects the initial members over TCP.
@@ -153,6 +176,19 @@ impl<E: EngineChoice + 'static, L: LogStorage, T: Transport> ClusterSetup<E, L, 
     }
 }
 
+impl<E: EngineChoice, L: GroupStorage, T: Transport> ClusterSetup<E, L, T> {
+    /// Returns a builder for host `id`, whose groups have the options of this setup.
+    pub fn host_builder(&self, id: u64) -> HostBuilder<AutoEngine, E, L, T> {
+        let builder = Host::builder(self.name, id).engine().group_config(self.config.clone());
+        builder.storage(self.log(id)).transport((self.transport)(id))
+    }
+
+    /// Starts host `id`.
+    pub fn start_host(&self, id: u64) -> Host<E> {
+        self.host_builder(id).start().expect("the host starts")
+    }
+}
+
 /// Starts a node, and checks that it runs the engine for which the test is named.
 fn launch<S: StateMachine, E: EngineChoice, L: LogStorage, T: Transport>(
     builder: NodeBuilder<S, E, L, T>,
@@ -172,9 +208,4 @@ pub fn lone_node<S: StateMachine>(cluster: &'static str, machine: S) -> NodeBuil
 #[cfg(feature = "file")]
 pub fn short_segments() -> FileLogConfig {
     FileLogConfig::default().segment_bytes(1 << 20)
-}
-
-#[cfg(feature = "file")]
-fn open_file_log(directory: &Path) -> FileLog {
-    FileLog::open_with_config(directory, short_segments()).expect("the directory is unlocked")
 }

@@ -7,9 +7,13 @@ pub mod browser;
 mod cluster_setup;
 pub mod duplex_network;
 pub mod engines;
+pub mod faulty_log;
+pub mod files;
 pub mod http;
+pub mod jobs;
 #[cfg(target_os = "linux")]
 pub mod keepalive;
+pub mod ledger;
 pub mod links;
 pub mod nodes;
 pub mod ports;
@@ -19,6 +23,7 @@ pub mod programs;
 pub mod proxy;
 #[cfg(feature = "__engine")]
 pub mod selected;
+pub mod skewed_clock;
 pub mod sum;
 #[cfg(feature = "tcp")]
 mod tcp_network;
@@ -28,7 +33,6 @@ pub mod virtual_clock;
 pub mod wait;
 pub mod watched;
 
-use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
@@ -38,6 +42,7 @@ use quorate::{Node, StateMachine};
 pub use crate::cluster_setup::short_segments;
 #[cfg(feature = "__engine")]
 pub use crate::cluster_setup::{ClusterSetup, NodeBuilder, lone_node};
+pub use crate::files::copy_directory;
 #[cfg(feature = "tcp")]
 pub use crate::tcp_network::TcpNetwork;
 #[cfg(feature = "__engine")]
@@ -59,18 +64,5 @@ pub fn in_time(seconds: u64, test: impl Future<Output = ()>) {
 pub async fn stop<S: StateMachine>(nodes: impl IntoIterator<Item = Node<S>>) {
     for node in nodes {
         node.shutdown().await;
-    }
-}
-
-/// Copies the directory `from` with all its content to `to`.
-pub fn copy_directory(from: &Path, to: &Path) {
-    fs::create_dir_all(to).expect("the directory can be created");
-    for entry in fs::read_dir(from).expect("the directory exists") {
-        let entry = entry.expect("a directory entry");
-        if entry.path().is_dir() {
-            copy_directory(&entry.path(), &to.join(entry.file_name()));
-        } else {
-            fs::copy(entry.path(), to.join(entry.file_name())).expect("the file can be copied");
-        }
     }
 }

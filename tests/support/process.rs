@@ -59,6 +59,12 @@ impl Process {
         self.child().id()
     }
 
+    /// Returns a number from `/proc/PID/status`, such as the KiB of `VmRSS:`, or `None` on a system without that file.
+    pub fn status_field(&self, field: &str) -> Option<u64> {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.id())).ok()?;
+        status.lines().find_map(|line| line.strip_prefix(field)?.split_whitespace().next())?.parse().ok()
+    }
+
     fn captured(&self, stream: &str) -> String {
         let capture = self.capture.as_ref().expect("`Process::start` has started the process");
         String::from_utf8_lossy(&capture.read(stream)).into_owned()
@@ -200,6 +206,13 @@ pub fn run_to_end(command: &mut Command) -> Output {
     let status = process.wait();
     let capture = process.capture.take().expect("`start` captures the output");
     Output { status, stdout: capture.read("stdout"), stderr: capture.read("stderr") }
+}
+
+/// Runs a program like [`run_to_end`], with `input` as its standard input.
+pub fn run_with_input(command: &mut Command, input: &str) -> Output {
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    fs::write(&file, input).expect("the file is writable");
+    run_to_end(command.stdin(file.reopen().expect("the file exists")))
 }
 
 /// Runs a program to its end. Returns its standard output on success, and else its standard error.

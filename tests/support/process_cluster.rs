@@ -52,6 +52,11 @@ impl ProcessCluster {
         }
     }
 
+    /// Returns a cluster on 127.0.0.1 whose files are in `directory`.
+    pub fn in_directory(directory: TempDir) -> Self {
+        Self { directory, ..Self::default() }
+    }
+
     /// Returns the directory that all members share.
     pub fn directory(&self) -> &Path {
         self.directory.path()

@@ -48,7 +48,6 @@ mod key_value;
 mod lease;
 mod lease_id;
 mod lock;
-mod mutation;
 mod observer;
 mod queue;
 mod range_query;
@@ -62,6 +61,8 @@ mod tests;
 mod timekeeping;
 mod transaction;
 mod watch;
+
+consensus_api::mutation_module!();
 
 pub use command::{Answer, Command, Done};
 pub use condition::{Condition, Property, Relation};

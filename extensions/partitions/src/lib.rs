@@ -51,7 +51,6 @@ mod launch;
 mod map;
 mod map_manager;
 mod map_replica;
-mod mutation;
 mod partition;
 mod planner;
 mod reconciler;
@@ -70,6 +69,8 @@ mod statistics;
 #[cfg(test)]
 mod tests;
 mod timer;
+
+consensus_api::mutation_module!();
 
 pub use admin::PartitionsAdmin;
 pub use builder::PartitionsBuilder;

@@ -21,6 +21,7 @@ use quorate::{ApplyContext, Host, Node, Queryable, Raft, StateMachine, Tcp, snap
 use quorate_partitions::{Partition, Partitions, RemotePartitions, Span};
 use quorate_transactions::{Table, TableConfig, Tablet};
 use serde::{Deserialize, Serialize};
+use tests::TcpNetwork;
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
@@ -182,14 +183,12 @@ impl Series {
     }
 }
 
-async fn hosts(directory: &Path) -> Result<Vec<Host<Raft>>> {
-    let listeners = try_join_all(HOSTS.map(|_| Tcp::listen("127.0.0.1:0"))).await?;
-    let peers: Vec<_> =
-        HOSTS.iter().zip(&listeners).map(|(id, it)| (*id, it.local_addr().to_string())).collect();
+fn hosts(directory: &Path) -> Result<Vec<Host<Raft>>> {
+    let network = TcpNetwork::new(HOSTS);
     let mut hosts = Vec::new();
-    for (id, listener) in HOSTS.into_iter().zip(listeners) {
+    for id in HOSTS {
         let host = Host::builder("bench", id).storage(SharedFileLog::open(directory.join(id.to_string()))?);
-        hosts.push(host.transport(listener.with_peers(id, &peers[..])).engine::<Raft>().start()?);
+        hosts.push(host.transport(network.transport(id)).engine::<Raft>().start()?);
     }
     Ok(hosts)
 }
@@ -278,7 +277,7 @@ async fn main() -> Result<()> {
     let (rounds, slice) = if is_short { (1_usize, 20) } else { (300, 20) };
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
     let (of_table, of_values) =
-        (hosts(&directory.path().join("table")).await?, hosts(&directory.path().join("values")).await?);
+        (hosts(&directory.path().join("table"))?, hosts(&directory.path().join("values"))?);
     let (here, keys, tablets) = partitioned::<Tablet>(&of_table).await?;
     let (there, plain_keys, values) = partitioned::<Values>(&of_values).await?;
     let tables = tablets.iter().cloned().map(Table::new).collect::<std::result::Result<Vec<_>, _>>()?;

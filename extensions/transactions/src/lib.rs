@@ -52,7 +52,6 @@ mod coordinator;
 mod error;
 mod hold;
 mod lock_report;
-mod mutation;
 mod name;
 mod protocol;
 mod range;
@@ -67,6 +66,8 @@ pub mod time;
 mod transaction;
 mod turn_protocol;
 mod view;
+
+consensus_api::mutation_module!();
 
 pub use access_set::TRANSACTION_KEYS_MAX;
 pub use bulk_load::BulkLoad;

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use consensus_api::{Entry, Generation, LogSummary};
 
+use crate::files::copy_directory;
 use crate::groups::host::{Host, write_groups};
 use crate::harness::*;
 use crate::snapshots;

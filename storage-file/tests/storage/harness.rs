@@ -137,19 +137,6 @@ pub(crate) fn segments(disk: &SimulatedDisk) -> Vec<PathBuf> {
     names.map(|name| Path::new(DIRECTORY).join(name)).collect()
 }
 
-/// Copies a directory recursively. Ignores files that disappear meanwhile, as files of an open log may.
-pub(crate) fn copy_directory(from: &Path, to: &Path) {
-    std::fs::create_dir_all(to).unwrap();
-    for item in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
-        let target = to.join(item.file_name());
-        if item.path().is_dir() {
-            copy_directory(&item.path(), &target);
-        } else {
-            drop(std::fs::copy(item.path(), target));
-        }
-    }
-}
-
 /// Submits a batch, and waits until it is durable.
 pub(crate) fn write(log: &mut FileLog, seq: u64, batch: Batch) {
     log.submit(WriteSeq(seq), batch).unwrap();

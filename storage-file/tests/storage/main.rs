@@ -10,6 +10,9 @@ mod crashes;
 mod damage;
 mod durability;
 mod fat;
+#[allow(unreachable_pub, reason = "shared with other tests")]
+#[path = "../../../tests/support/files.rs"]
+mod files;
 mod full_disk;
 mod fuzz;
 mod golden;

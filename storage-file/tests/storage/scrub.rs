@@ -1,7 +1,6 @@
 //! Tests the scrub and the disk usage in real directories.
 
 use std::fs;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -12,6 +11,7 @@ use futures::executor::block_on;
 use quorate_storage_file::{FileLog, FileLogConfig};
 use tempfile::tempdir;
 
+use crate::files::{flip_byte, flip_in_segment};
 use crate::groups::host::{mark, vote};
 use crate::harness::*;
 use crate::wait::eventually_blocking;
@@ -37,24 +37,6 @@ fn wait_for_damage(log: &FileLog, file: &Path) -> Condition {
 fn wait_until_intact(log: &FileLog) {
     eventually_blocking("the damage to clear", || findings(log).conditions.is_empty());
     assert_eq!(log.needed_repair(), Repair::default());
-}
-
-fn flip(file: &Path, offset: u64) {
-    let (file, mut byte) = (fs::File::options().read(true).write(true).open(file).unwrap(), [0]);
-    file.read_exact_at(&mut byte, offset).unwrap();
-    file.write_all_at(&[!byte[0]], offset).unwrap();
-}
-
-/// Flips the first byte of `needle` in the segment that has it. Returns the segment's path.
-fn flip_in_segment(directory: &Path, needle: &[u8]) -> PathBuf {
-    let paths = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
-    let found = paths.filter(|path| path.extension().is_some_and(|it| it == "wal")).find_map(|path| {
-        let offset = fs::read(&path).ok()?.windows(needle.len()).position(|window| window == needle)?;
-        Some((path, offset as u64))
-    });
-    let (path, offset) = found.expect("a segment has the bytes");
-    flip(&path, offset);
-    path
 }
 
 fn write_snapshot(log: &FileLog, index: u64, bytes: usize) {
@@ -140,8 +122,8 @@ fn damaged_snapshot_is_reported_until_newer_snapshot() {
     let (mut log, _) = open_at(directory.path(), scrubbing()).unwrap();
     let cut_short = |file: &Path| fs::File::options().write(true).open(file).unwrap().set_len(1000).unwrap();
     let damages: [(fn(&Path), _); 4] = [
-        (|file| flip(file, 30), "at byte 0: its header is invalid"),
-        (|file| flip(file, 300_000), "a block is invalid"),
+        (|file| flip_byte(file, 30), "at byte 0: its header is invalid"),
+        (|file| flip_byte(file, 300_000), "a block is invalid"),
         (cut_short, "its end marker is invalid"),
         (|file| fs::remove_file(file).unwrap(), "the file is missing"),
     ];
@@ -163,7 +145,7 @@ fn snapshot_reader_without_scrub_reports_damage() {
     let (log, _) = open_at(directory.path(), threaded_config().scrub_bytes_per_second(0)).unwrap();
     write_snapshot(&log, 1, 1000);
     let reader = block_on(log.snapshots().latest()).unwrap().unwrap();
-    flip(&snapshot_file(directory.path(), 1), 500);
+    flip_byte(&snapshot_file(directory.path(), 1), 500);
     assert!(block_on(reader.read_at(0, 1000)).is_err());
     assert_eq!(log.needed_repair().damaged_snapshot, Some(Index(1)));
     write_snapshot(&log, 2, 1000);
@@ -176,7 +158,7 @@ fn damaged_identity_is_reported_until_overwritten() {
     let directory = tempdir().unwrap();
     let (log, _) = open_at(directory.path(), scrubbing()).unwrap();
     let file = directory.path().join("IDENTITY");
-    flip(&file, 20);
+    flip_byte(&file, 20);
     assert!(wait_for_damage(&log, &file).remedy.contains("snapshots/IDENTITY"));
     fs::copy(directory.path().join("snapshots/IDENTITY"), &file).unwrap();
     wait_until_intact(&log);

@@ -8,6 +8,7 @@ use quorate_storage_file::faulty::FaultPlan;
 use quorate_storage_file::simulated::SimulatedDisk;
 use quorate_storage_file::{FileLog, FileLogConfig, RecoveryMode};
 
+use crate::files::copy_directory;
 use crate::harness::*;
 use crate::snapshots;
 

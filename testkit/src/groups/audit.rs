@@ -86,7 +86,10 @@ impl Auditor {
     pub(super) fn report_failure(&self, what: Arguments<'_>) {
         self.process.log(what);
         if !self.process.may_disk_fail() {
-            self.state.lock().violate(Property::Survival, format_args!("node {} {what}", self.process.id()));
+            self.state
+                .lock()
+                .findings
+                .violate(Property::Survival, format_args!("node {} {what}", self.process.id()));
         }
     }
 
@@ -107,7 +110,7 @@ impl<S: GroupStorage> GroupStorage for Audited<S> {
         let recovered = self.storage.attach(identity)?;
         let models = self.auditor.models.lock();
         if models.groups_writing() > 1 {
-            self.auditor.state.lock().count("ends amid batches of several groups");
+            self.auditor.state.lock().findings.count("ends amid batches of several groups");
         }
         for group in self.storage.groups().into_iter().filter(|group| !models.logs.contains_key(group)) {
             self.auditor.report_violation(group, "exists, although it was removed or never created");
@@ -145,7 +148,7 @@ impl<S: GroupStorage> GroupStorage for Audited<S> {
         let result = self.storage.poll_work(cx, overdue);
         result.inspect_err(|error| self.auditor.report_failure(format_args!("cannot write: {error}")))?;
         if overdue.len() > before {
-            self.auditor.state.lock().count("compactions that a storage asked for");
+            self.auditor.state.lock().findings.count("compactions that a storage asked for");
         }
         Ok(())
     }

@@ -35,7 +35,7 @@ impl<E: Engine> Service<E> {
             Err(_) => (Outcome::Refused, "writes refused"),
         };
         let mut state = state.lock();
-        state.count(what);
+        state.findings.count(what);
         state.group(group).history.end_write(command, outcome);
         response.map(drop)
     }
@@ -47,7 +47,11 @@ impl<E: Engine> Service<E> {
             .await_response(group, replica.read_at(level, |machine| machine.ledger.latest.clone()))
             .await?;
         let (answered, mut state) = (self.process().stamp(), self.auditor.state.lock());
-        state.count(if level == ReadLevel::Lease { "lease reads answered" } else { "reads answered" });
+        state.findings.count(if level == ReadLevel::Lease {
+            "lease reads answered"
+        } else {
+            "reads answered"
+        });
         let history = &mut state.group(group).history;
         for key in 0..crate::cluster::KEYS {
             history.add_read(key, Call::read(invoked, answered, latest.get(&key).copied()));

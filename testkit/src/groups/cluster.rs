@@ -14,7 +14,7 @@ use super::replacement::Replacement;
 use super::service::Service;
 use super::state::{ClusterState, Group};
 use super::view::{ActiveFaults, MemberHealth, ReplicaView, View};
-use crate::hosts::{Boot, Disk, Health, Simulation, Task, bundle};
+use crate::hosts::{Boot, Disk, Health, Scenario, Simulation, Task, bundle};
 use crate::recording::{Event, Kind, Recording};
 use crate::shared::Shared;
 
@@ -92,7 +92,7 @@ impl<E: Engine> Cluster<E> {
 
     /// Returns the number of hits of a coverage mark, named as in [`Report::counts`](super::Report::counts).
     pub fn count(&self, what: &str) -> u64 {
-        self.state.lock().counts.get(what).copied().unwrap_or(0)
+        self.state.lock().findings.counts().get(what).copied().unwrap_or(0)
     }
 
     /// Returns the status of a replica, if the replica is running.
@@ -102,23 +102,12 @@ impl<E: Engine> Cluster<E> {
 
     /// Runs the simulation and the checkers for `duration`.
     pub fn run_for(&mut self, duration: Duration) {
-        self.run_until(duration, |_| false);
+        Scenario::run_for(self, duration);
     }
 
     /// Runs until `holds` returns true, but for at most `limit`. `holds` is called after each poll of the checkers. Returns its last result.
     pub fn run_until(&mut self, limit: Duration, mut holds: impl FnMut(&Self) -> bool) -> bool {
-        let end = self.simulation.now() + limit;
-        loop {
-            let left = end.saturating_sub(self.simulation.now());
-            self.simulation.run_for(left.min(self.plan.look_every));
-            self.poll_replicas();
-            if holds(self) {
-                return true;
-            }
-            if left <= self.plan.look_every {
-                return false;
-            }
-        }
+        Scenario::run_until(self, limit, |cluster| holds(cluster))
     }
 
     /// Starts a write on a replica. The task returns the latency of the write.
@@ -170,27 +159,10 @@ impl<E: Engine> Cluster<E> {
 
     /// Fails the run if a property was violated.
     pub(super) fn fail_on_violation(&self) {
-        let violation = self.state.lock().violation.clone();
+        let violation = self.state.lock().findings.violations().first().cloned();
         if let Some((property, what)) = violation {
             self.simulation.fail(format_args!("{} violates \"{property}\": {what}", E::NAME));
         }
-    }
-
-    /// Checks all groups, and starts the replicas that should be running and are not.
-    fn poll_replicas(&mut self) {
-        let simulation = &self.simulation;
-        let host = |node| (node, (simulation.health(node), simulation.app(node)));
-        let hosts: BTreeMap<_, _> = simulation.nodes().into_iter().map(host).collect();
-        for group in self.groups() {
-            let view = self.view(group, &hosts);
-            let new = || Leadership::new(E::CAPABILITIES, self.timeout, group != GroupId::ZERO);
-            let violations = self.leaderships.entry(group).or_insert_with(new).check(&view);
-            self.state.lock().violate_all(group, violations);
-            self.log_changes(group, &view);
-            self.views.insert(group, view);
-        }
-        self.replacements.values_mut().for_each(|it| it.proceed(&mut self.simulation, &self.state));
-        self.fail_on_violation();
     }
 
     fn view(&mut self, group: GroupId, hosts: &BTreeMap<NodeId, (Health, Option<Service<E>>)>) -> View {
@@ -295,9 +267,38 @@ impl<E: Engine> Cluster<E> {
                 self.simulation.log_event(Kind::Note, *node, text);
             }
             if resting.is_some() {
-                self.state.lock().count("rests");
+                self.state.lock().findings.count("rests");
             }
         }
+    }
+}
+
+impl<E: Engine> Scenario for Cluster<E> {
+    type App = Service<E>;
+
+    fn simulation(&mut self) -> &mut Simulation<Service<E>> {
+        &mut self.simulation
+    }
+
+    fn poll_interval(&self) -> Duration {
+        self.plan.look_every
+    }
+
+    /// Checks all groups, and starts the replicas that should be running and are not.
+    fn check(&mut self) {
+        let simulation = &self.simulation;
+        let host = |node| (node, (simulation.health(node), simulation.app(node)));
+        let hosts: BTreeMap<_, _> = simulation.nodes().into_iter().map(host).collect();
+        for group in self.groups() {
+            let view = self.view(group, &hosts);
+            let new = || Leadership::new(E::CAPABILITIES, self.timeout, group != GroupId::ZERO);
+            let violations = self.leaderships.entry(group).or_insert_with(new).check(&view);
+            self.state.lock().violate_all(group, violations);
+            self.log_changes(group, &view);
+            self.views.insert(group, view);
+        }
+        self.replacements.values_mut().for_each(|it| it.proceed(&mut self.simulation, &self.state));
+        self.fail_on_violation();
     }
 }
 

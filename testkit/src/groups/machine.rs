@@ -38,14 +38,14 @@ impl StateMachine for Machine {
     }
 
     fn snapshot(&self) -> Self::Snapshot {
-        self.state.lock().count("snapshots taken");
+        self.state.lock().findings.count("snapshots taken");
         self.ledger.snapshot()
     }
 
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
         self.ledger.restore(from)?;
         let mut state = self.state.lock();
-        state.count("snapshots restored");
+        state.findings.count("snapshots restored");
         let violations = state.group(self.group).history.check_restore(self.group, self.node, &self.ledger);
         state.violate_all(self.group, violations);
         Ok(())

@@ -10,7 +10,7 @@ use super::cluster::Cluster;
 use super::plan::Plan;
 use super::property::Property;
 use crate::Random;
-use crate::hosts::{Disk, Fault};
+use crate::hosts::{Disk, Fault, Scenario};
 use crate::recording::Recording;
 
 /// Statistics of a run in which all properties held.
@@ -89,19 +89,16 @@ impl LoadPeriod {
 
 impl<E: Engine> Cluster<E> {
     fn run_plan(&mut self) -> Result<Report, Failed> {
-        let result = node::caught(|| {
-            self.run_fault_phase();
-            self.finish();
+        let result = self.run(|cluster| {
+            cluster.run_fault_phase();
+            cluster.finish();
         });
-        let (digest, simulated) = (self.simulation.digest(), self.simulation.now());
-        let state = self.state.lock();
-        let (property, group) =
-            (state.violation.as_ref().map(|(property, _)| *property), state.violation_group);
-        result.map(|()| Report { digest, simulated, counts: state.counts.clone() }).map_err(|what| Failed {
-            law: property,
-            group,
-            what,
-        })
+        let (simulated, state) = (self.simulation.now(), self.state.lock());
+        let law = state.findings.violations().first().map(|(property, _)| *property);
+        match result {
+            Ok(digest) => Ok(Report { digest, simulated, counts: state.findings.counts().clone() }),
+            Err(what) => Err(Failed { law, group: state.violation_group, what }),
+        }
     }
 
     /// Runs clients and injects faults for the plan's duration.

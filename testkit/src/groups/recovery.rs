@@ -30,7 +30,7 @@ impl<E: Engine> Cluster<E> {
         if !self
             .run_until(CONVERGENCE_MAX, |cluster| groups.iter().all(|group| !cluster.is_replacing(*group)))
         {
-            self.state.lock().violate(Property::Convergence, "a member is still being replaced");
+            self.state.lock().findings.violate(Property::Convergence, "a member is still being replaced");
         }
         self.converge();
         self.await_quiescence();
@@ -116,7 +116,7 @@ impl<E: Engine> Cluster<E> {
                 let what = format!(
                     "node {node} has {seen:?} running, leading and quiescent replicas, but reports {status:?}"
                 );
-                self.state.lock().violate(Property::Convergence, what);
+                self.state.lock().findings.violate(Property::Convergence, what);
             }
         }
         self.fail_on_violation();

@@ -96,7 +96,7 @@ impl Replacement {
         let ReplacementGoal { group, old, new, .. } = self.goal;
         self.step = match self.step {
             Step::Lose => {
-                state.count("logs lost");
+                state.findings.count("logs lost");
                 state.group(group).placements.extend(self.placement.map(|placement| (old, placement)));
                 Step::Leave
             }
@@ -106,7 +106,7 @@ impl Replacement {
                 Step::Join
             }
             Step::Join | Step::Done => {
-                state.count("replicas replaced");
+                state.findings.count("replicas replaced");
                 Step::Done
             }
         };

@@ -1,7 +1,6 @@
 //! [`ClusterState`]: the operator's decisions and the checkers' observations. It survives every crash.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Display;
 use std::time::Duration;
 
 use consensus_api::{GroupId, NodeId, StoreId};
@@ -9,20 +8,18 @@ use consensus_api::{GroupId, NodeId, StoreId};
 use super::history::History;
 use super::plan::Plan;
 use super::property::Property;
-use crate::kernel::coverage::{Counts, hit};
+use crate::hosts::Findings;
 
 /// A violated property, and the observed state.
 pub(super) type Violation = (Property, String);
 
 #[derive(Default)]
 pub(super) struct ClusterState {
-    watched_by: Option<Property>,
     /// Whether a replica may apply committed entries that its own log lacks.
     pub(super) applies_ahead: bool,
-    pub(super) violation: Option<Violation>,
-    /// The group in which `violation` occurred, if it concerns a single group.
+    pub(super) findings: Findings<Property>,
+    /// The group in which the first violation occurred, if it concerns a single group.
     pub(super) violation_group: Option<GroupId>,
-    pub(super) counts: Counts,
     pub(super) groups: BTreeMap<GroupId, Group>,
     /// The log ids of the members that an operator has begun to replace.
     pub(super) former_stores: BTreeSet<StoreId>,
@@ -60,8 +57,8 @@ impl ClusterState {
     pub(super) fn new(plan: &Plan) -> Self {
         let without_heartbeats = plan.restless.iter().copied().collect();
         let applies_ahead = plan.config.apply_ahead_bytes_max > 0;
-        let mut state =
-            Self { watched_by: plan.watched_by, applies_ahead, without_heartbeats, ..Self::default() };
+        let findings = Findings::new(plan.watched_by);
+        let mut state = Self { applies_ahead, findings, without_heartbeats, ..Self::default() };
         plan.groups.iter().for_each(|(group, members)| state.bootstrap(*group, members.clone()));
         state
     }
@@ -87,23 +84,12 @@ impl ClusterState {
         self.groups.get_mut(&group)?.placements.get_mut(&node)
     }
 
-    pub(super) fn count(&mut self, what: &'static str) {
-        hit(&mut self.counts, what);
-    }
-
-    /// Records a violation, unless an earlier violation exists or the property is not being checked.
-    pub(super) fn violate(&mut self, property: Property, what: impl Display) {
-        if self.watched_by.is_none_or(|only| only == property) {
-            self.violation.get_or_insert_with(|| (property, what.to_string()));
-        }
-    }
-
     pub(super) fn violate_all(&mut self, group: GroupId, violations: impl IntoIterator<Item = Violation>) {
-        let is_first = self.violation.is_none();
+        let is_first = self.findings.violations().is_empty();
         for (property, what) in violations {
-            self.violate(property, format_args!("in group {group}, {what}"));
+            self.findings.violate(property, format_args!("in group {group}, {what}"));
         }
-        if is_first && self.violation.is_some() {
+        if is_first && !self.findings.violations().is_empty() {
             self.violation_group = Some(group);
         }
     }

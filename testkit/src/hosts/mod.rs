@@ -4,7 +4,7 @@
 //! [transport](SimulatedTransport), and a [storage](SlowStorage) on your [`Disk`]. The [`Simulation`] pops events from one queue in virtual
 //! time, and runs each woken runtime until all its tasks are pending. A crash drops the runtime with all its tasks.
 //!
-//! A [`Fault`] affects machines. [`ReplicaFaults`] affect single replicas.
+//! A [`Fault`] affects machines. [`ReplicaFaults`] affect single replicas. A [`Scenario`] adds clients and checkers.
 //!
 //! If a task panics or never yields to the clock, the run fails with a panic that names the seed.
 //!
@@ -29,6 +29,7 @@ mod machine;
 mod network;
 mod process;
 mod replica_faults;
+mod scenario;
 mod scheduler;
 mod setup;
 mod simulation;
@@ -42,6 +43,7 @@ pub use machine::{Boot, BootError};
 pub use network::{SimulatedTransport, Traffic};
 pub use process::Process;
 pub use replica_faults::{ReplicaFault, ReplicaFaultCounts, ReplicaFaults};
+pub use scenario::{Findings, Scenario};
 pub use setup::{NetworkFaults, Setup};
 pub use simulation::{Simulation, Task};
 

@@ -55,12 +55,16 @@ impl Replica {
                 let response = <(u64, u64)>::decode(response).expect("the state machine encoded it");
                 let checked = world.histories[self.incarnation].acknowledge(command, response);
                 world.report(self.node.id(), checked);
-                world.count(if is_survivor { "writes in restored sessions" } else { "writes answered" });
+                world.findings.count(if is_survivor {
+                    "writes in restored sessions"
+                } else {
+                    "writes answered"
+                });
                 world.clients[client].pending.take_if(|(pending, _)| *pending == command);
                 return true;
             }
             Err(Error::SessionExpired { .. }) if is_survivor => {
-                world.count("sessions of earlier incarnations refused");
+                world.findings.count("sessions of earlier incarnations refused");
                 if world.clients[client].session == Some((session, opened_in)) {
                     world.clients[client] = Client::default();
                 }
@@ -100,7 +104,7 @@ impl Replica {
             world.histories[self.incarnation].check_prefix(&state, len_min)
         };
         world.report(self.node.id(), checked);
-        world.count("reads answered");
+        world.findings.count("reads answered");
         true
     }
 }

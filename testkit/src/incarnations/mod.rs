@@ -24,8 +24,8 @@ use std::fmt;
 
 use consensus_api::Engine;
 
-use crate::hosts::Disk;
-use scenario::Scenario;
+use crate::hosts::{Disk, Scenario};
+use scenario::Incarnations;
 
 /// A property that a run checks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -97,9 +97,12 @@ pub struct Failed {
 /// # Errors
 /// The first violation.
 pub fn run<E: Engine, D: Disk>(plan: Plan, disk: impl FnMut(u64) -> D) -> Result<Report, Failed> {
-    let mut scenario = Scenario::start::<E, D>(plan, disk);
-    let ran = node::caught(|| scenario.run());
-    let (digest, world) = (scenario.simulation.digest(), scenario.world.lock());
-    let property = world.violation.as_ref().map(|(property, _)| *property);
-    ran.map(|()| Report { digest, counts: world.counts.clone() }).map_err(|what| Failed { property, what })
+    let mut scenario = Incarnations::start::<E, D>(plan, disk);
+    let result = scenario.run(Incarnations::operate);
+    let findings = &scenario.world.lock().findings;
+    let property = findings.violations().first().map(|(property, _)| *property);
+    match result {
+        Ok(digest) => Ok(Report { digest, counts: findings.counts().clone() }),
+        Err(what) => Err(Failed { property, what }),
+    }
 }

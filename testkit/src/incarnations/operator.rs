@@ -4,7 +4,7 @@ use consensus_api::NodeId;
 
 use super::clients::Client;
 use super::history::History;
-use super::scenario::Scenario;
+use super::scenario::Incarnations;
 use super::service::Replica;
 use super::world::{Backup, Job, Placement};
 use crate::hosts::DiskFault;
@@ -21,8 +21,8 @@ enum Source {
     Restored(Backup),
 }
 
-impl Scenario {
-    pub(super) fn run(&mut self) {
+impl Incarnations {
+    pub(super) fn operate(&mut self) {
         let mut stale = None;
         for _ in 0..INCARNATIONS {
             let mut hosts = self.simulation.nodes();
@@ -65,7 +65,7 @@ impl Scenario {
         };
         self.simulation.log(format_args!("{members:?} bootstrap an incarnation: {mark}, {values:?}"));
         self.world.lock().histories.push(History::new(values.clone()));
-        self.world.lock().count(mark);
+        self.world.lock().findings.count(mark);
         self.add_clients();
         let stale = stale.filter(|stale| members.contains(stale));
         let has_mismatch = stale.is_none() && members.len() > 1 && self.rng.one_in(2);
@@ -76,10 +76,10 @@ impl Scenario {
         if let Some(host) = mistaken {
             if has_mismatch {
                 let other = self.draw_other_source(&source);
-                self.world.lock().count("initial members with another state");
+                self.world.lock().findings.count("initial members with another state");
                 self.start_initial(host, members, other, true);
             } else {
-                self.world.lock().count("old logs among initial members");
+                self.world.lock().findings.count("old logs among initial members");
                 self.start_stale(host, members);
             }
             self.run_for_up_to(MISTAKE_MILLIS_MAX);
@@ -152,11 +152,11 @@ impl Scenario {
         let mut placement =
             Placement { incarnation: self.world.lock().incarnation(), ..Placement::default() };
         if is_stale {
-            self.world.lock().count("old logs added");
+            self.world.lock().findings.count("old logs added");
             self.start_stale(host, &[]);
         } else {
             if self.rng.one_in(2) {
-                self.world.lock().count("new members with a state");
+                self.world.lock().findings.count("new members with a state");
                 placement.initial_values = self.draw_values();
             }
             self.set_placement(host, placement.clone());
@@ -173,7 +173,7 @@ impl Scenario {
         self.retry(&format!("node {host} is a voter"), members, move |replica, _| async move {
             replica.node.promote(host).await.is_ok()
         });
-        self.world.lock().count("members added");
+        self.world.lock().findings.count("members added");
     }
 
     fn add_clients(&self) {
@@ -202,7 +202,7 @@ impl Scenario {
         }
         let hosts = self.simulation.nodes().into_iter().filter(|host| Some(*host) != stale);
         if self.rng.one_in(3) {
-            self.world.lock().count("cluster names reused");
+            self.world.lock().findings.count("cluster names reused");
             for host in hosts {
                 self.simulation.crash(host);
                 assert!(
@@ -212,7 +212,7 @@ impl Scenario {
             }
             self.simulation.stop_faults();
         } else {
-            self.world.lock().count("group numbers reused");
+            self.world.lock().findings.count("group numbers reused");
             self.delete(hosts);
         }
         stale.into_iter().for_each(|stale| self.simulation.start(stale));

@@ -1,4 +1,4 @@
-//! [`Scenario`]: advances time with clients and random faults, and checks the properties meanwhile.
+//! [`Incarnations`]: advances time with clients and random faults, and checks the properties meanwhile.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use super::service::{Replica, Slot, boot};
 use super::world::World;
 use super::{Plan, Property};
 use crate::Random;
-use crate::hosts::{Disk, Fault, Setup, Simulation, Task};
+use crate::hosts::{Disk, Fault, Findings, Scenario, Setup, Simulation, Task};
 use crate::shared::Shared;
 
 const HOSTS: u64 = 4;
@@ -21,7 +21,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(90);
 /// Timeout of one attempt, after which the operator retries.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) struct Scenario {
+pub(super) struct Incarnations {
     pub(super) simulation: Simulation<Slot>,
     pub(super) world: Shared<World>,
     /// The stream for the operator's decisions.
@@ -31,15 +31,17 @@ pub(super) struct Scenario {
     background: Random,
     /// The mean number of ticks between faults; 0 for a run without faults of machines.
     fault_ticks: u64,
+    /// Whether faults have stopped, so that the operator's step can complete.
+    is_recovering: bool,
 }
 
-impl Scenario {
+impl Incarnations {
     pub(super) fn start<E: Engine, D: Disk>(plan: Plan, disk: impl FnMut(u64) -> D) -> Self {
         let root = Random::new(plan.seed);
         let mut rng = root.stream("operator", 0);
         let mut setup = Setup::new(plan.seed, HOSTS);
         (setup.tells, setup.fault_duration_max) = (plan.tells, Duration::from_secs(3));
-        let world = Shared::new(World { watched_by: plan.watched_by, ..World::default() });
+        let world = Shared::new(World { findings: Findings::new(plan.watched_by), ..World::default() });
         let config = match rng.below(3) {
             0 => NodeConfig::default(),
             1 => NodeConfig::default().snapshot_every_bytes(0),
@@ -51,6 +53,7 @@ impl Scenario {
             simulation: Simulation::new(setup, disk, program),
             world,
             fault_ticks: rng.choose([0, 15, 40, 100]),
+            is_recovering: false,
             rng,
             can_add_members: E::CAPABILITIES.membership_change,
             background: root.stream("background", 0),
@@ -77,29 +80,24 @@ impl Scenario {
 
     /// Runs for a random time of up to `millis_max` milliseconds.
     pub(super) fn run_for_up_to(&mut self, millis_max: u64) {
-        let end = self.simulation.now() + Duration::from_millis(self.rng.below(millis_max));
-        while self.simulation.now() < end {
-            self.tick(true);
-        }
+        let ticks = self.rng.below(millis_max).div_ceil(TICK.as_millis() as u64);
+        (0..ticks).for_each(|_| self.run_for(TICK));
     }
 
     /// Runs until the operator's step is done.
     pub(super) fn until(&mut self, step: &str, mut is_done: impl FnMut(&mut Self) -> bool) {
         self.simulation.log(format_args!("the operator waits until {step}"));
-        let (recovery_at, mut is_recovering) = (self.simulation.now() + FAULTS_MAX, false);
-        while !is_done(self) {
-            let now = self.simulation.now();
-            if now >= recovery_at && !is_recovering {
-                is_recovering = true;
-                self.simulation.stop_faults();
-            }
-            if now >= recovery_at + STEP_TIMEOUT {
-                let what = format!("timed out waiting until {step}");
-                self.world.lock().violate(Property::Progress, what.clone());
-                self.fail(&what);
-            }
-            self.tick(!is_recovering);
+        if is_done(self) || self.run_until(FAULTS_MAX, &mut is_done) {
+            return;
         }
+        self.simulation.stop_faults();
+        self.is_recovering = true;
+        if !self.run_until(STEP_TIMEOUT, is_done) {
+            let what = format!("timed out waiting until {step}");
+            self.world.lock().findings.violate(Property::Progress, &what);
+            self.fail(&what);
+        }
+        self.is_recovering = false;
     }
 
     /// Repeats a request at random hosts of `hosts` until it succeeds.
@@ -126,31 +124,8 @@ impl Scenario {
     /// In runs with faults, sometimes cuts a machine's power during one of its next writes.
     pub(super) fn maybe_crash(&mut self, host: NodeId) {
         if self.fault_ticks > 0 && self.rng.one_in(3) {
-            self.world.lock().count("crashes at a bootstrap");
+            self.world.lock().findings.count("crashes at a bootstrap");
             self.simulation.inject_at(host, Fault::Crash);
-        }
-    }
-
-    fn tick(&mut self, has_faults: bool) {
-        if has_faults && self.background.one_in(self.fault_ticks) {
-            self.simulation.inject(self.background.choose(Fault::BASIC));
-        }
-        let host = NodeId(self.background.between(1, HOSTS));
-        let clients = self.world.lock().clients.len() as u64;
-        let client = self.background.below(clients) as usize;
-        match self.background.below(6) {
-            0 => drop(self.spawn(host, Replica::read)),
-            1 | 2 if clients > 0 => drop(self.spawn(host, move |replica, world| async move {
-                let is_current = replica.incarnation == world.lock().incarnation();
-                is_current && replica.request(world, client).await
-            })),
-            _ => {}
-        }
-        self.simulation.run_for(TICK);
-        self.check_memberships();
-        let violation = self.world.lock().violation.clone();
-        if let Some((property, what)) = violation {
-            self.fail(&format!("\"{property}\" is violated: {what}"));
         }
     }
 
@@ -177,6 +152,43 @@ impl Scenario {
                 let what = format!("has recorded the old log of node {stale} as a member's");
                 world.report(replica.node.id(), Err((Property::Isolation, what)));
             }
+        }
+    }
+}
+
+impl Scenario for Incarnations {
+    type App = Slot;
+
+    fn simulation(&mut self) -> &mut Simulation<Slot> {
+        &mut self.simulation
+    }
+
+    fn poll_interval(&self) -> Duration {
+        TICK
+    }
+
+    fn step(&mut self) {
+        if !self.is_recovering && self.background.one_in(self.fault_ticks) {
+            self.simulation.inject(self.background.choose(Fault::BASIC));
+        }
+        let host = NodeId(self.background.between(1, HOSTS));
+        let clients = self.world.lock().clients.len() as u64;
+        let client = self.background.below(clients) as usize;
+        match self.background.below(6) {
+            0 => drop(self.spawn(host, Replica::read)),
+            1 | 2 if clients > 0 => drop(self.spawn(host, move |replica, world| async move {
+                let is_current = replica.incarnation == world.lock().incarnation();
+                is_current && replica.request(world, client).await
+            })),
+            _ => {}
+        }
+    }
+
+    fn check(&mut self) {
+        self.check_memberships();
+        let violation = self.world.lock().findings.violations().first().cloned();
+        if let Some((property, what)) = violation {
+            self.fail(&format!("\"{property}\" is violated: {what}"));
         }
     }
 }

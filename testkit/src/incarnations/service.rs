@@ -96,7 +96,7 @@ impl<E: Engine> Service<E> {
             && cause.contains("was given a state")
         {
             let mut world = self.world.lock();
-            world.count("given states refused");
+            world.findings.count("given states refused");
             world.placements.insert(id, Placement { initial_values: Vec::new(), ..placement });
         } else {
             self.exit_on_failure(&format!("has stopped: {cause}"));

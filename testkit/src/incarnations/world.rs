@@ -8,7 +8,7 @@ use consensus_api::{GroupId, Index, NodeId, SessionId};
 use super::Property;
 use super::clients::Client;
 use super::history::{Checked, History};
-use crate::kernel::coverage::{Counts, hit};
+use crate::hosts::Findings;
 
 /// The cluster name and the group number of all incarnations.
 pub(super) const CLUSTER: &str = "incarnations";
@@ -27,10 +27,7 @@ pub(super) struct World {
     /// The client that each session ID was given to.
     pub(super) owners: BTreeMap<SessionId, usize>,
     pub(super) last_command: u64,
-    pub(super) watched_by: Option<Property>,
-    /// The first violation.
-    pub(super) violation: Option<(Property, String)>,
-    pub(super) counts: Counts,
+    pub(super) findings: Findings<Property>,
 }
 
 /// The settings with which a host starts its replica.
@@ -70,20 +67,10 @@ impl World {
         self.histories.len().saturating_sub(1)
     }
 
-    pub(super) fn count(&mut self, what: &'static str) {
-        hit(&mut self.counts, what);
-    }
-
     /// Records the result of a check on `node`.
     pub(super) fn report(&mut self, node: NodeId, checked: Checked) {
         if let Err((property, what)) = checked {
-            self.violate(property, format!("node {node} {what}"));
-        }
-    }
-
-    pub(super) fn violate(&mut self, property: Property, what: String) {
-        if self.watched_by.is_none_or(|only| only == property) {
-            self.violation.get_or_insert((property, what));
+            self.findings.violate(property, format!("node {node} {what}"));
         }
     }
 }

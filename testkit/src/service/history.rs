@@ -8,7 +8,7 @@ use bytes::Bytes;
 use consensus_api::{ApplyContext, ChangePosition, LogTime, NodeId, StateMachine};
 
 use crate::encodings::is_same_payload;
-use crate::kernel::coverage::{Counts, hit};
+use crate::hosts::Findings;
 
 /// Number of characters that a message shows on each side of the first difference between 2 states.
 const EXCERPT_CHARS: usize = 150;
@@ -85,18 +85,17 @@ pub(super) struct History {
     pub(super) events: BTreeSet<u64>,
     /// The members whose program in memory has received a database. They stop, and restart with the new program.
     pub(super) outdated: BTreeSet<NodeId>,
-    pub(super) counts: Counts,
-    pub(super) violation: Option<String>,
+    pub(super) findings: Findings<()>,
 }
 
 impl History {
     pub(super) fn count(&mut self, what: &'static str) {
-        hit(&mut self.counts, what);
+        self.findings.count(what);
     }
 
     /// Records a violation, unless there is an earlier violation.
     pub(super) fn violate(&mut self, what: impl Display) {
-        self.violation.get_or_insert_with(|| what.to_string());
+        self.findings.violate((), what);
     }
 
     /// Records that `replica` has stopped or cannot start. That is a violation, unless its earlier program has received a database.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::future::ready;
+use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use super::member::{Member, NEW_MEMBER, World};
 use super::probe::{Probe, Recorder};
 use super::{Failed, Program, Report, Service};
 use crate::Random;
-use crate::hosts::{Boot, BootError, Fault, Setup, Simulation};
+use crate::hosts::{Boot, BootError, Fault, Scenario, Setup, Simulation};
 use crate::shared::Shared;
 
 const INITIAL_MEMBERS: u64 = 3;
@@ -22,6 +23,7 @@ const INITIAL_MEMBERS: u64 = 3;
 const FAULT_SECONDS: u64 = 24;
 /// Timeout of the recovery after the faults.
 const RECOVERY_MAX: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Number of journal lines in a failure.
 const JOURNAL_LINES_MAX: usize = 25;
 
@@ -90,27 +92,28 @@ fn run_erased(service: ErasedService<'_>, seed: u64) -> Result<Report, Failed> {
         }))
     };
     let mut drives = cluster.drives.clone().into_iter();
-    let mut simulation =
-        Simulation::new(setup, |_| drives.next().expect("each machine has a drive"), program);
-    let result = node::caught(|| {
-        cluster.inject_faults(&mut simulation, &mut rng)?;
-        cluster.recover(&mut simulation)?;
-        simulation.crash_all();
-        cluster.recover(&mut simulation)?;
-        replay(&cluster, rng).map_err(|failure| format!("the replay of all commands fails: {failure}"))?;
-        cluster.check()
-    });
-    match result {
-        Ok(Ok(())) => {
-            Ok(Report { digest: simulation.digest(), counts: cluster.history.lock().counts.clone() })
+    let simulation = Simulation::new(setup, |_| drives.next().expect("each machine has a drive"), program);
+    let mut run = Run { simulation, cluster };
+    let result = run.run(|run| {
+        run.inject_faults(&mut rng);
+        run.recover();
+        run.simulation.crash_all();
+        run.recover();
+        if let Err(failure) = replay(&run.cluster, rng) {
+            run.fail(format!("the replay of all commands fails: {failure}"));
         }
-        Ok(Err(cause)) => {
-            let journal = simulation.journal();
+        run.check();
+    });
+    let findings = &run.cluster.history.lock().findings;
+    match result {
+        Ok(digest) => Ok(Report { digest, counts: findings.counts().clone() }),
+        // The message of the simulator's own failures includes the journal.
+        Err(panic) if findings.violations().is_empty() => Err(failed(panic, String::new())),
+        Err(cause) => {
+            let journal = run.simulation.journal();
             let skipped = journal.lines().count().saturating_sub(JOURNAL_LINES_MAX);
             Err(failed(cause, journal.split_inclusive('\n').skip(skipped).collect()))
         }
-        // The simulator's message includes the journal.
-        Err(panic) => Err(failed(panic, String::new())),
     }
 }
 
@@ -170,70 +173,6 @@ impl Cluster {
         Ok(())
     }
 
-    fn check(&self) -> Result<(), String> {
-        self.history.lock().violation.clone().map_or(Ok(()), Err)
-    }
-
-    /// Runs until `holds` returns true, or a check fails, but for at most `limit`.
-    fn run_until(
-        &self,
-        simulation: &mut Simulation<()>,
-        limit: Duration,
-        holds: impl Fn() -> bool,
-    ) -> Result<(), String> {
-        simulation.run_until(limit, |_| self.history.lock().violation.is_some() || holds());
-        self.check()
-    }
-
-    /// Injects faults, and upgrades the members meanwhile.
-    fn inject_faults(&self, simulation: &mut Simulation<()>, rng: &mut Random) -> Result<(), String> {
-        // An operator upgrades only a cluster that has been bootstrapped.
-        if !self.not_upgraded.lock().is_empty() {
-            self.run_until(simulation, RECOVERY_MAX, || {
-                self.world.lock().clients.acknowledged > Index::ZERO
-            })?;
-        }
-        let (gap_millis, end) = (rng.choose([800, 2000]), Duration::from_secs(FAULT_SECONDS));
-        let mut upgrade_at = Duration::from_secs(rng.between(2, FAULT_SECONDS / 3));
-        while simulation.now() < end {
-            self.run_until(simulation, Duration::from_millis(rng.below(2 * gap_millis)), || false)?;
-            if upgrade_at <= simulation.now() && self.upgrade_next(simulation) {
-                upgrade_at = simulation.now() + Duration::from_secs(rng.below(FAULT_SECONDS / 6));
-            } else {
-                simulation.inject(rng.choose(Fault::BASIC));
-                self.history.lock().count("faults injected");
-            }
-        }
-        while self.upgrade_next(simulation) {}
-        self.check()
-    }
-
-    /// Restarts a member with the new program. Returns false if all members are upgraded.
-    ///
-    /// The new member is upgraded first, because the other members may agree on the new version before it is added.
-    fn upgrade_next(&self, simulation: &mut Simulation<()>) -> bool {
-        let Some(node) = self.not_upgraded.lock().pop_last() else { return false };
-        simulation.log(format_args!("node {node} is upgraded"));
-        simulation.restart(node);
-        self.history.lock().count("members upgraded");
-        true
-    }
-
-    /// Ends all faults, and waits until all members have recovered.
-    fn recover(&self, simulation: &mut Simulation<()>) -> Result<(), String> {
-        self.world.lock().recovering =
-            simulation.nodes().into_iter().map(|node| (node, "does not run".to_owned())).collect();
-        simulation.stop_faults();
-        self.run_until(simulation, RECOVERY_MAX, || self.world.lock().recovering.is_empty())?;
-        let stuck: Vec<_> =
-            self.world.lock().recovering.iter().map(|(node, step)| format!("node {node} {step}")).collect();
-        if stuck.is_empty() {
-            Ok(())
-        } else {
-            Err(format!("{RECOVERY_MAX:?} after the last fault, {}", stuck.join("; ")))
-        }
-    }
-
     /// Applies all commands to a fresh state machine, 1 entry at a time. Its probe compares the responses and the states.
     fn replay<S: StateMachine>(&self, program: &Program<S>, rng: Random) -> Result<(), Failure> {
         let (replica, history) = (Replica { node: None, runs_earlier_program: false }, self.history.clone());
@@ -245,5 +184,82 @@ impl Cluster {
         }))?;
         let commands: Vec<_> = self.history.lock().commands.values().cloned().collect();
         commands.chunk_by(|one, next| one.at.index == next.at.index).try_for_each(|entry| probe.replay(entry))
+    }
+}
+
+/// The scenario of a service.
+struct Run {
+    simulation: Simulation<()>,
+    cluster: Cluster,
+}
+
+impl Scenario for Run {
+    type App = ();
+
+    fn simulation(&mut self) -> &mut Simulation<()> {
+        &mut self.simulation
+    }
+
+    fn poll_interval(&self) -> Duration {
+        POLL_INTERVAL
+    }
+
+    fn check(&mut self) {
+        let violation = self.cluster.history.lock().findings.violations().first().cloned();
+        if let Some(((), cause)) = violation {
+            self.fail(cause);
+        }
+    }
+}
+
+impl Run {
+    /// Ends the run without the message of a panic, because the user gets `cause` as a [`Failed`].
+    fn fail(&self, cause: String) -> ! {
+        self.cluster.history.lock().violate(&cause);
+        resume_unwind(Box::new(cause))
+    }
+
+    /// Injects faults, and upgrades the members meanwhile.
+    fn inject_faults(&mut self, rng: &mut Random) {
+        // An operator upgrades only a cluster that has been bootstrapped.
+        if !self.cluster.not_upgraded.lock().is_empty() {
+            self.run_until(RECOVERY_MAX, |run| run.cluster.world.lock().clients.acknowledged > Index::ZERO);
+        }
+        let (gap_millis, end) = (rng.choose([800, 2000]), Duration::from_secs(FAULT_SECONDS));
+        let mut upgrade_at = Duration::from_secs(rng.between(2, FAULT_SECONDS / 3));
+        while self.simulation.now() < end {
+            self.run_for(Duration::from_millis(rng.below(2 * gap_millis)));
+            if upgrade_at <= self.simulation.now() && self.upgrade_next() {
+                upgrade_at = self.simulation.now() + Duration::from_secs(rng.below(FAULT_SECONDS / 6));
+            } else {
+                self.simulation.inject(rng.choose(Fault::BASIC));
+                self.cluster.history.lock().count("faults injected");
+            }
+        }
+        while self.upgrade_next() {}
+    }
+
+    /// Restarts a member with the new program. Returns false if all members are upgraded.
+    ///
+    /// The new member is upgraded first, because the other members may agree on the new version before it is added.
+    fn upgrade_next(&mut self) -> bool {
+        let Some(node) = self.cluster.not_upgraded.lock().pop_last() else { return false };
+        self.simulation.log(format_args!("node {node} is upgraded"));
+        self.simulation.restart(node);
+        self.cluster.history.lock().count("members upgraded");
+        true
+    }
+
+    /// Ends all faults, and waits until all members have recovered.
+    fn recover(&mut self) {
+        let world = self.cluster.world.clone();
+        world.lock().recovering =
+            self.simulation.nodes().into_iter().map(|node| (node, "does not run".to_owned())).collect();
+        self.simulation.stop_faults();
+        if !self.run_until(RECOVERY_MAX, |_| world.lock().recovering.is_empty()) {
+            let stuck: Vec<_> =
+                world.lock().recovering.iter().map(|(node, step)| format!("node {node} {step}")).collect();
+            self.fail(format!("{RECOVERY_MAX:?} after the last fault, {}", stuck.join("; ")));
+        }
     }
 }

@@ -11,8 +11,7 @@ use quorate::backup::RestoreListener;
 use quorate::client::{ByteStream, ClientAccess, ClientCredentials, Incoming, Permission, Remote, Secret};
 use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::engine::Engine;
-use quorate::local::SharedMemoryLog;
-use quorate::{Client, ClientListener, Host, Node, NodeId, Tcp};
+use quorate::{Client, ClientListener, Node, NodeId, Tcp};
 use tests::duplex_network::DuplexNetwork;
 use tests::sum::Sum;
 use tests::{ClusterSetup, lone_node};
@@ -90,9 +89,9 @@ pub(crate) async fn member_is_added_and_moved_by_url<E: Engine>() {
 
 pub(crate) async fn hosts_serve_groups_on_in_memory_streams<E: Engine>() {
     let network = DuplexNetwork::default();
+    let setup = ClusterSetup::<E>::new("sums", 1..=3).for_hosts();
     let _hosts = urls("members").map(|(id, address)| {
-        let host = Host::builder("sums", id).engine::<E>().storage(SharedMemoryLog::default());
-        let host = host.transport(transport(&network, id, &address)).start().unwrap();
+        let host = setup.host_builder(id).transport(transport(&network, id, &address)).start().unwrap();
         let incoming = listen(&network, &url(id, "clients"));
         let listener = ClientListenerConfig::default().serve_host(incoming, &host, access()).unwrap();
         for group in [7_u32, 8] {

@@ -1,32 +1,29 @@
 //! A host that restarts on an older image of its disk. `tests/replica` covers the cases of a single group.
 
-use quorate::Host;
 use quorate::config::RecoveryMode;
 use quorate::engine::Engine;
 use quorate::host::SharedFileLog;
-use quorate::local::LocalNetwork;
 use tests::nodes::wait_until_stopped;
 use tests::sum::{Sum, count_to};
 use tests::wait::eventually;
-use tests::{copy_directory, short_segments};
+use tests::{ClusterSetup, copy_directory, short_segments};
 
 const IDS: [u64; 3] = [1, 2, 3];
 
 pub(crate) async fn hosted_group_on_an_older_image_stops_with_the_cause<E: Engine>() {
-    let (network, directory) = (LocalNetwork::new(), tempfile::tempdir().unwrap());
+    let setup = ClusterSetup::<E>::new("shop", IDS).for_hosts();
     let start = |id: u64, name: &str| {
         // The storage cannot distinguish an image of a whole disk from the original.
         let config = short_segments().confirmed(RecoveryMode::AcceptMoved);
-        let logs = SharedFileLog::open_with_config(directory.path().join(name), config).unwrap();
-        let host = Host::builder("shop", id).storage(logs).transport(network.transport(id));
-        let host = host.engine::<E>().start().unwrap();
+        let logs = SharedFileLog::open_with_config(setup.directory(name), config).unwrap();
+        let host = setup.host_builder(id).storage(logs).start().unwrap();
         let node = host.group(7, IDS, Sum(0)).start().unwrap();
         (host, node)
     };
     let [(host_1, node_1), (host_2, _node_2), (host_3, node_3)] = IDS.map(|id| start(id, &id.to_string()));
     count_to(&node_3, 1).await;
     host_3.shutdown().await;
-    copy_directory(&directory.path().join("3"), &directory.path().join("image"));
+    copy_directory(&setup.directory("3"), &setup.directory("image"));
 
     let (host_3, _node_3) = start(3, "3");
     host_2.shutdown().await;

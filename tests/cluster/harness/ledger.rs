@@ -1,37 +1,12 @@
-//! [`Ledger`]: the state machine of this suite, and functions that start clusters with it.
+//! Functions that start clusters with [`Ledger`], the state machine of this suite.
 
 use std::time::Duration;
 
 use quorate::engine::Engine;
 use quorate::storage::LogStorage;
-use quorate::{ApplyContext, Error, Node, NodeConfig, NodeId, StateMachine, snapshot_with_serde};
-use serde::{Deserialize, Serialize};
+use quorate::{Error, Node, NodeConfig, NodeId};
 use tests::ClusterSetup;
-
-/// A state machine that appends numbers to a list. [`SLOW`] and [`FATAL`] have side effects.
-#[derive(Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Ledger(pub Vec<u64>);
-
-/// A number whose apply takes longer than the default maximum election timeout.
-pub(crate) const SLOW: u64 = 1_000_001;
-/// A number whose apply panics.
-pub(crate) const FATAL: u64 = 1_000_002;
-
-impl StateMachine for Ledger {
-    type Command = (u64, Vec<u8>);
-    type Response = u64;
-
-    fn apply(&mut self, _at: ApplyContext, (number, _padding): (u64, Vec<u8>)) -> u64 {
-        if number == SLOW {
-            std::thread::sleep(Duration::from_millis(2200));
-        }
-        assert!(number != FATAL, "this number is fatal");
-        self.0.push(number);
-        self.0.len() as u64
-    }
-
-    snapshot_with_serde!(nonblocking);
-}
+pub(crate) use tests::ledger::{FATAL, Ledger, SLOW};
 
 /// Returns a command that appends `number`.
 pub(crate) fn number(number: u64) -> (u64, Vec<u8>) {

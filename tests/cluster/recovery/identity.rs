@@ -6,11 +6,11 @@ use bytes::Bytes;
 use quorate::admin::{NewCluster, UnsafeRecovery};
 use quorate::backup::restore_backup;
 use quorate::engine::Engine;
-use quorate::local::{LocalNetwork, MemoryLog, SharedMemoryLog};
+use quorate::local::MemoryLog;
 use quorate::machine::{Payload, SessionId};
 use quorate::runtime::{ClusterId, SessionAnswer};
 use quorate::storage::SessionOp;
-use quorate::{Error, FileLog, Host, Node, NodeConfig, NodeId};
+use quorate::{Error, FileLog, Node, NodeConfig, NodeId};
 use tests::nodes::wait_for_warning;
 use tests::wait::eventually;
 use tests::{ClusterSetup, stop};
@@ -88,12 +88,8 @@ pub(crate) async fn directory_of_an_earlier_cluster_is_refused_with_both_ids<E: 
 }
 
 pub(crate) async fn replica_of_a_deleted_group_is_refused_when_its_number_is_reused<E: Engine>() {
-    let network = LocalNetwork::new();
-    let hosts: [Host<E>; 2] = [1, 2].map(|id| {
-        let host =
-            Host::builder("tenants", id).storage(SharedMemoryLog::new()).transport(network.transport(id));
-        host.engine::<E>().start().unwrap()
-    });
+    let setup = ClusterSetup::<E>::new("tenants", [1, 2]).for_hosts();
+    let hosts = [1, 2].map(|id| setup.start_host(id));
     let create = || hosts[0].group(7, [1], Ledger::default()).start().unwrap();
     let join = || hosts[1].group(7, [2], Ledger::default()).join().start().unwrap();
     let (one, two) = (create(), join());

@@ -1,7 +1,6 @@
 //! Damaged files of hosts, of states on disk, and of a node in quarantine.
 
 use std::fs;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -9,14 +8,14 @@ use futures::future::join_all;
 use quorate::config::{FileLogConfig, RecoveryMode};
 use quorate::engine::Engine;
 use quorate::host::SharedFileLog;
-use quorate::local::LocalNetwork;
 use quorate::{FileLog, Host, NodeConfig};
+use tests::files::flip_byte;
 use tests::sum::{Sum, read_sum};
 use tests::wait::eventually;
 use tests::{ClusterSetup, short_segments, stop};
 
 use crate::services::disk::add_all;
-use crate::services::jobs::{Site, numbers};
+use crate::services::site::{Site, numbers};
 
 const IDS: [u64; 3] = [1, 2, 3];
 
@@ -29,16 +28,10 @@ fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
     paths
 }
 
-fn flip(file: &Path, offset: u64) {
-    let (file, mut byte) = (fs::File::options().read(true).write(true).open(file).unwrap(), [0]);
-    file.read_exact_at(&mut byte, offset).unwrap();
-    file.write_all_at(&[!byte[0]], offset).unwrap();
-}
-
 /// Damages the last block of the first snapshot in the data directory `directory`. Returns the snapshot's file.
 fn damage_snapshot(directory: &Path) -> PathBuf {
     let file = files(&directory.join("snapshots"), "snap").remove(0);
-    flip(&file, fs::metadata(&file).unwrap().len() - 25);
+    flip_byte(&file, fs::metadata(&file).unwrap().len() - 25);
     file
 }
 
@@ -46,18 +39,17 @@ fn damage_snapshot(directory: &Path) -> PathBuf {
 fn damage_segment(directory: &Path) -> PathBuf {
     // Segment 1 has no batches, and any compaction removes it.
     let file = directory.join("0000000000000002.wal");
-    flip(&file, 4096 + 4);
+    flip_byte(&file, 4096 + 4);
     file
 }
 
 pub(crate) async fn damaged_files_of_idle_groups_are_replaced<E: Engine>() {
-    let (root, network) = (tempfile::tempdir().unwrap(), LocalNetwork::new());
-    let directory = |id: u64| root.path().join(id.to_string());
+    let config = NodeConfig::default().heartbeat(Duration::from_millis(20));
+    let setup = ClusterSetup::<E>::new("shop", IDS).config(config).for_hosts();
+    let directory = |id: u64| setup.directory(id);
     let start = |id, config: FileLogConfig| {
         let logs = SharedFileLog::open_with_config(directory(id), config).unwrap();
-        let host = Host::builder("shop", id).storage(logs).transport(network.transport(id)).engine::<E>();
-        let host: Host<E> =
-            host.group_config(NodeConfig::default().heartbeat(Duration::from_millis(20))).start().unwrap();
+        let host = setup.host_builder(id).storage(logs).start().unwrap();
         let groups = [1, 2].map(|group| host.group(group, IDS, Sum(0)).start().unwrap());
         (host, groups)
     };

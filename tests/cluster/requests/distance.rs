@@ -6,9 +6,10 @@ use futures::future::join_all;
 use quorate::engine::Engine;
 use quorate::{Error, Node};
 use tests::TestCluster;
+use tests::links::Links;
 use tokio::time::{Instant, pause, sleep};
 
-use crate::harness::distant::{DistantNetwork, distant_cluster};
+use crate::harness::distant::distant_cluster;
 use crate::harness::ledger::{Ledger, number};
 
 const ROUND_TRIP: Duration = Duration::from_millis(60);
@@ -16,7 +17,7 @@ const ROUND_TRIP: Duration = Duration::from_millis(60);
 const ROUNDING: Duration = Duration::from_millis(4);
 const REQUESTS: u32 = 300;
 
-async fn cluster<E: Engine>(round_trip: Duration) -> (TestCluster<Ledger>, DistantNetwork) {
+async fn cluster<E: Engine>(round_trip: Duration) -> (TestCluster<Ledger>, Links) {
     pause();
     distant_cluster::<E>(3, round_trip, E::Options::default()).await
 }

@@ -9,11 +9,12 @@ use quorate::disk::OnDisk;
 use quorate::engine::Engine;
 use quorate::machine::Index;
 use quorate::{Error, ReadLevel};
+use tests::jobs::{Command, DiskJobs};
 use tests::nodes::wait_for_warning;
 use tests::stop;
 use tests::wait::eventually;
 
-use super::jobs::{Command, DiskJobs, DiskNode, Site, add_once, numbers, open_session};
+use super::site::{DiskNode, Site, add_once, numbers, open_session};
 
 /// Adds each number exactly once, in an entry of its own.
 pub(crate) async fn add_all(node: &DiskNode, numbers: std::ops::Range<u64>) {
@@ -42,7 +43,7 @@ pub(crate) async fn backlog_of_entries_shares_a_transaction<E: Engine>() {
 pub(crate) async fn checkpoint_copies_nothing_and_restart_restores_nothing<E: Engine>() {
     let site = Site::new(&[1]);
     let (node, probe) = (site.start::<E>(1).await, site.probe(1));
-    probe.writes_commits.store(true, SeqCst);
+    probe.commits_per_write.store(1, SeqCst);
     add_all(&node, 0..10).await;
     assert!(node.take_snapshot().await.unwrap() > Index(10));
     add_all(&node, 10..20).await;
@@ -57,7 +58,7 @@ pub(crate) async fn checkpoint_copies_nothing_and_restart_restores_nothing<E: En
 pub(crate) async fn session_after_restart_keeps_its_responses<E: Engine>() {
     for writes_commits in [false, true] {
         let site = Site::new(&[1]);
-        site.probe(1).writes_commits.store(writes_commits, SeqCst);
+        site.probe(1).commits_per_write.store(usize::from(writes_commits), SeqCst);
         let mut node = site.start::<E>(1).await;
         let session = open_session(&node).await;
         for number in 0..6 {
@@ -114,7 +115,7 @@ pub(crate) async fn reads_run_beside_apply_and_each_other<E: Engine>() {
     eventually("the command blocks", async || probe.is_blocked.load(SeqCst)).await;
     assert_eq!(node.query(ReadLevel::AtLeast(Index::ZERO), ()).await, Ok(vec![0, 1]));
     probe.blocks.store(false, SeqCst);
-    assert_eq!(write.await, Ok(3));
+    assert_eq!(write.await.unwrap().0, 3);
     node.shutdown().await;
 }
 
@@ -183,7 +184,7 @@ pub(crate) async fn install_interrupted_completes_at_next_start<E: Engine>() {
 /// Starts node `id` with an initial database that has these numbers.
 async fn start_from<E: Engine>(site: &Site, id: u64, numbers: &[u64]) -> DiskNode {
     let initial = site.setup.directory(format!("initial-{id}"));
-    DiskJobs::create(&initial, numbers);
+    <DiskJobs>::create(&initial, numbers).unwrap();
     let state = OnDisk::open_with_initial(site.state_directory(id), initial, site.opener(id)).unwrap();
     site.start_with::<E, _>(id, state).await.unwrap()
 }
@@ -215,7 +216,7 @@ fn initial_files_deleted_before_first_command_keep_database() {
     let initial = site.setup.directory("initial");
     let open = || OnDisk::open_with_initial(site.state_directory(1), &initial, site.opener(1));
     assert!(open().unwrap_err().to_string().contains("cannot be the initial database"));
-    DiskJobs::create(&initial, &[7]);
+    <DiskJobs>::create(&initial, &[7]).unwrap();
     drop(open().unwrap());
     fs::remove_file(initial.join("jobs.json")).unwrap();
     assert_eq!(open().unwrap().jobs().numbers, [7]);

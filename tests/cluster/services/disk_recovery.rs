@@ -9,10 +9,11 @@ use quorate::admin::{NewCluster, UnsafeRecovery};
 use quorate::backup::restore_backup;
 use quorate::disk::{ApplyBatch, DiskError, DiskStateMachine, Export, OnDisk};
 use quorate::engine::Engine;
+use tests::jobs::Jobs;
 use tests::{copy_directory, stop};
 
 use super::disk::add_all;
-use super::jobs::{Jobs, Site, add_once, numbers, open_session};
+use super::site::{Site, add_once, numbers, open_session};
 
 /// Returns the site and the description of a new cluster of 3 nodes.
 fn new_cluster() -> (Site, NewCluster) {

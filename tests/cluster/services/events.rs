@@ -6,16 +6,16 @@ use std::time::Duration;
 use quorate::changes::{ChangeError, ChangePosition, Changes};
 use quorate::config::HostConfig;
 use quorate::engine::Engine;
-use quorate::local::{LocalNetwork, SharedMemoryLog};
 use quorate::machine::{Index, Member};
 use quorate::outbox::Delivery;
-use quorate::{Host, Node, NodeId, ReadLevel, StateMachine};
-use tests::stop;
+use quorate::{Node, NodeId, ReadLevel, StateMachine};
+use tests::jobs::{Command, Jobs};
 use tests::wait::eventually;
+use tests::{ClusterSetup, stop};
 use tokio::time::sleep;
 
 use super::disk::add_all;
-use super::jobs::{Command, Jobs, Site, add_once, numbers, open_session};
+use super::site::{Site, add_once, numbers, open_session};
 
 const LOCAL: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 
@@ -78,11 +78,9 @@ pub(crate) async fn timer_on_disk_fires_after_restart<E: Engine>() {
 }
 
 pub(crate) async fn timer_wakes_quiescent_group<E: Engine>() {
-    let (network, config) = (LocalNetwork::new(), HostConfig::default().quiesce_after_heartbeats(2));
-    let hosts = [1, 2, 3].map(|id| {
-        let host = Host::builder("jobs", id).engine::<E>().config(config);
-        host.storage(SharedMemoryLog::new()).transport(network.transport(id)).start().unwrap()
-    });
+    let setup = ClusterSetup::<E>::new("jobs", 1..=3).for_hosts();
+    let config = HostConfig::default().quiesce_after_heartbeats(2);
+    let hosts = [1, 2, 3].map(|id| setup.host_builder(id).config(config).start().unwrap());
     let nodes =
         hosts.each_ref().map(|host| host.group(1, [1, 2, 3], Jobs::<false>::default()).start().unwrap());
     let is_quiescent = || hosts.iter().all(|host| host.status().resting == 1);
@@ -101,11 +99,9 @@ pub(crate) async fn timer_wakes_quiescent_group<E: Engine>() {
 }
 
 pub(crate) async fn host_groups_on_disk_send_database_and_fire_timers<E: Engine>() {
-    let (network, mut sites) = (LocalNetwork::new(), [Site::new(&[]), Site::new(&[])]);
-    let hosts = [1, 2, 3].map(|id| {
-        let host = Host::builder("jobs", id).engine::<E>().storage(SharedMemoryLog::new());
-        host.transport(network.transport(id)).start().unwrap()
-    });
+    let setup = ClusterSetup::<E>::new("jobs", 1..=3).for_hosts();
+    let hosts = [1, 2, 3].map(|id| setup.start_host(id));
+    let mut sites = [Site::new(&[]), Site::new(&[])];
     for (group, site) in (0..).zip(&mut sites) {
         site.setup.config.keep_bytes_max = 0;
         let nodes = [1, 2, 3].map(|id| {

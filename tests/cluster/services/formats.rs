@@ -15,8 +15,9 @@ use quorate::backup::restore_backup;
 use quorate::machine::{LogTime, Payload, SessionId};
 use quorate::runtime::SessionAnswer;
 use quorate::{NodeId, Raft, ReadLevel};
+use tests::jobs::Command;
 
-use super::jobs::{Command, Site, add_once, numbers, open_session};
+use super::site::{Site, add_once, numbers, open_session};
 
 /// Writes a database file, a backup, and the ID of the session that added the numbers.
 async fn write(to: &Path) {
@@ -50,8 +51,9 @@ async fn check(data: &Path) {
     Commands::push_in_session(&mut body, &op, &Command::Add(1).into_bytes().unwrap()).unwrap();
     let mut retry = Entry::new(EntryKind::Sessions, 1, ProposalId::default(), LogTime::ZERO, body.freeze());
     retry.index = applier.applied().next();
-    let cached = Reply::Session(Ok(SessionAnswer::Answered(2_usize.into_bytes().unwrap())));
-    assert_eq!(applier.apply_all(&[retry]).unwrap(), [[cached]]);
+    let replies = applier.apply_all(&[retry]).unwrap().concat();
+    // The response begins with the length that the list had.
+    assert!(matches!(&replies[..], [Reply::Session(Ok(SessionAnswer::Answered(cached)))] if cached[0] == 2));
     assert_eq!(applier.machine().jobs().numbers, [0, 1, 2]);
 
     site.setup.name = "new";

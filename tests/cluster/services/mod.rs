@@ -5,5 +5,5 @@ pub(crate) mod disk_recovery;
 pub(crate) mod events;
 #[cfg(feature = "raft")]
 mod formats;
-pub(crate) mod jobs;
+pub(crate) mod site;
 pub(crate) mod slow_apply;

@@ -7,11 +7,12 @@ use std::time::Duration;
 use quorate::engine::Engine;
 use quorate::machine::Index;
 use quorate::{Error, NodeId, ReadLevel};
+use tests::jobs::{Command, Jobs};
 use tests::stop;
 use tests::wait::eventually;
 
 use super::disk::add_all;
-use super::jobs::{Command, Jobs, Site, numbers};
+use super::site::{Site, numbers};
 
 /// Returns a site with 1 initial member, whose requests time out after 2 s.
 fn short_timeout() -> Site {

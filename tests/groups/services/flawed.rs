@@ -1,14 +1,10 @@
 //! Services with a defect, which the simulator must report with the seed and the cause.
 
-use std::collections::HashMap;
-use std::io::Read;
-use std::sync::atomic::{AtomicU64, Ordering};
-
-use quorate::machine::{Failure, LogTime, SerdeSnapshot};
-use quorate::{ApplyContext, Raft, StateMachine};
+use quorate::{Raft, StateMachine};
 use testkit::service::Service;
+use tests::jobs::Flaw;
 
-use super::jobs::Flaw;
+use super::counters::{Counters, Defect};
 use super::programs::on_disk;
 
 /// Returns the message of the first seed that fails.
@@ -33,59 +29,8 @@ fn flawed_databases_are_reported() {
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Defect {
-    ReadsProcessState,
-    IteratesHashMap,
-    OmitsFieldFromSnapshot,
-    KeepsTimer,
-    Panics,
-    /// The program applies an existing command differently than the program without a defect.
-    ChangesCommand,
-}
-
-/// Counters by key. The response is the whole map, so its encoding has hash order.
-struct Counters {
-    defect: Option<Defect>,
-    counts: HashMap<u64, u64>,
-    commands: u64,
-}
-
-impl StateMachine for Counters {
-    type Command = u64;
-    type Response = HashMap<u64, u64>;
-    type Snapshot = SerdeSnapshot<HashMap<u64, u64>>;
-
-    fn apply(&mut self, _: ApplyContext, key: u64) -> HashMap<u64, u64> {
-        static CALLS: AtomicU64 = AtomicU64::new(0);
-        self.commands += 1;
-        let step = match self.defect {
-            Some(Defect::ReadsProcessState) => CALLS.fetch_add(1, Ordering::Relaxed),
-            Some(Defect::IteratesHashMap) => self.counts.keys().next().copied().unwrap_or(0),
-            Some(Defect::OmitsFieldFromSnapshot) => self.commands,
-            Some(Defect::Panics) if key == 3 => panic!("key 3 is invalid"),
-            Some(Defect::ChangesCommand) => 2,
-            _ => 1,
-        };
-        *self.counts.entry(key).or_default() += step;
-        self.counts.clone()
-    }
-
-    fn next_timer(&self) -> Option<(LogTime, u64)> {
-        (self.defect == Some(Defect::KeepsTimer)).then_some((LogTime(1), 0))
-    }
-
-    fn snapshot(&self) -> Self::Snapshot {
-        SerdeSnapshot(self.counts.clone())
-    }
-
-    fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
-        SerdeSnapshot::read_from(from).map(|counts| self.counts = counts)
-    }
-}
-
 fn counters(defect: Option<Defect>) -> Service<Counters> {
-    let make = move || Counters { defect, counts: HashMap::new(), commands: 0 };
+    let make = move || Counters::new(defect);
     Service::in_memory(make, |random| random.below(8), |counters| counters.counts.clone())
 }
 
@@ -101,7 +46,7 @@ fn flawed_state_machines_are_reported() {
         (Defect::IteratesHashMap, " differ"),
         (Defect::OmitsFieldFromSnapshot, "the responses to the command at"),
         (Defect::KeepsTimer, "its command must remove or postpone it"),
-        (Defect::Panics, "key 3 is invalid"),
+        (Defect::BatchPanics, "no batches"),
     ] {
         let cause = failure(&counters(Some(defect)));
         assert!(cause.contains(expected), "{defect:?}: {cause}");

@@ -1,8 +1,8 @@
 //! A service with sessions, timers, labels, an outbox and change streams under random faults, in memory and on disk, on every engine.
 //! `QUORATE_SEEDS=0..1000` runs those seeds.
 
+mod counters;
 mod flawed;
-mod jobs;
 mod programs;
 
 use std::ops::Range;

@@ -2,19 +2,18 @@
 
 use quorate::disk::OnDisk;
 use testkit::service::Service;
+use tests::jobs::{Command, DiskJobs, Flaw, Jobs};
 
-use super::jobs::{Command, Flaw, JobsFile, JobsInMemory};
-
-pub(crate) fn in_memory(version: u32) -> Service<JobsInMemory> {
+pub(crate) fn in_memory(version: u32) -> Service<Jobs<true>> {
     Service::in_memory(
-        move || JobsInMemory { version, ..JobsInMemory::default() },
+        move || Jobs { version, ..Jobs::default() },
         move |random| Command::drawn(random.next(), version),
-        |state| state.jobs.clone(),
+        |jobs| Jobs { version: 0, ..jobs.clone() },
     )
     .with_outbox()
 }
 
-pub(crate) fn on_disk(version: u32, flaw: Option<Flaw>) -> Service<OnDisk<JobsFile>> {
-    let open = JobsFile::opener(version, flaw);
-    Service::on_disk(open, move |random| Command::drawn(random.next(), version), JobsFile::jobs).with_outbox()
+pub(crate) fn on_disk(version: u32, flaw: Option<Flaw>) -> Service<OnDisk<DiskJobs<true>>> {
+    let open = DiskJobs::opener(version, flaw);
+    Service::on_disk(open, move |random| Command::drawn(random.next(), version), DiskJobs::jobs).with_outbox()
 }

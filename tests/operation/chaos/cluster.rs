@@ -1,36 +1,21 @@
 //! [`Proxied`]: 3 nodes with in-memory logs, and a fault-injecting proxy in every TCP connection.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use quorate::Error;
 use quorate::config::TcpConfig;
 use quorate::transport::PeerConnection;
-use quorate::{ApplyContext, Error, StateMachine, snapshot_with_serde};
-use serde::{Deserialize, Serialize};
+use tests::ledger::Ledger;
 use tests::proxy::{Fault, Wire};
 use tests::selected::{self, Selected};
 use tests::wait::eventually;
 use tests::{ClusterSetup, TcpNetwork, TestCluster};
 use tokio::time::timeout;
 
-/// A state machine that counts how often each number was applied.
-#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Occurrences(BTreeMap<u64, u64>);
-
-impl StateMachine for Occurrences {
-    type Command = (u64, Vec<u8>);
-    type Response = ();
-
-    fn apply(&mut self, _at: ApplyContext, (number, _padding): (u64, Vec<u8>)) {
-        *self.0.entry(number).or_default() += 1;
-    }
-
-    snapshot_with_serde!();
-}
-
 /// A 3-node cluster that tracks its acknowledged writes.
 pub(crate) struct Proxied {
-    cluster: TestCluster<Occurrences>,
+    cluster: TestCluster<Ledger>,
     wires: BTreeMap<(u64, u64), Wire>,
     next: u64,
     answered: Vec<u64>,
@@ -54,7 +39,7 @@ impl Proxied {
             .transports(move |id| network.listen(id).with_peers(id, &peers[&id]).with_config(config.clone()));
         println!("engine {}", selected::name());
         let mut proxied =
-            Self { cluster: setup.start(Occurrences::default), wires, next: 0, answered: Vec::new() };
+            Self { cluster: setup.start(Ledger::default), wires, next: 0, answered: Vec::new() };
         proxied.write(1).await;
         proxied
     }
@@ -106,7 +91,7 @@ impl Proxied {
     }
 
     /// Proposes a single write that is not tracked, and returns its result.
-    pub(crate) async fn propose(&self, node: u64) -> Result<(), Error> {
+    pub(crate) async fn propose(&self, node: u64) -> Result<u64, Error> {
         self.cluster.node(node).propose((0, Vec::new())).await
     }
 
@@ -115,7 +100,7 @@ impl Proxied {
         self.next += 1;
         let write = self.cluster.node(node).propose((self.next, vec![7; 100]));
         // Use a short timeout, so that the caller soon tries another node.
-        let is_answered = matches!(timeout(Duration::from_millis(500), write).await, Ok(Ok(())));
+        let is_answered = matches!(timeout(Duration::from_millis(500), write).await, Ok(Ok(_)));
         if is_answered {
             self.answered.push(self.next);
         }
@@ -127,14 +112,16 @@ impl Proxied {
         self.write(1).await;
         let mut contents = Vec::new();
         for node in self.cluster.nodes() {
-            contents.push(eventually("a read", async || node.read(Occurrences::clone).await).await);
+            contents.push(eventually("a read", async || node.read(|ledger| ledger.0.clone()).await).await);
         }
-        assert!(contents[0].0.values().all(|times| *times == 1), "something was written twice: {contents:?}");
-        let missing = self.answered.iter().find(|number| !contents[0].0.contains_key(number));
+        assert!(
+            BTreeSet::from_iter(&contents[0]).len() == contents[0].len(),
+            "something was written twice: {contents:?}"
+        );
+        let missing = self.answered.iter().find(|number| !contents[0].contains(number));
         assert_eq!(missing, None, "answered, and lost");
         // An abandoned write may still be committed between two reads, but then on all nodes.
-        let last = &contents[2].0;
-        assert!(contents[0].0.keys().all(|number| last.contains_key(number)), "two nodes differ");
+        assert!(contents[2].starts_with(&contents[0]), "two nodes differ");
     }
 }
 

@@ -62,7 +62,7 @@ fn proposal_with_unreachable_leader_waits_for_connection() {
             cluster.heal();
         };
         let (written, ()) = tokio::join!(cluster.propose(follower), heal);
-        assert_eq!(written, Ok(()));
+        written.unwrap();
     });
 }
 

@@ -119,10 +119,10 @@ impl Benchmark {
 
     /// Adds a member to the idle cluster, and returns the seconds until it votes.
     async fn add(&mut self, id: u64) -> Result<f64, Failure> {
-        self.cluster.start(id)?;
+        self.cluster.start(id);
         self.cluster.wait_for(id, |_| true).await?;
         let (admin, start) = (self.cluster.admin(1), Instant::now());
-        admin.add_learner(id, self.cluster.peer_address(id)).await?;
+        admin.add_learner(id, self.cluster.members.address(id, "peer")).await?;
         admin.promote(id).await?;
         Ok(start.elapsed().as_secs_f64())
     }
@@ -133,7 +133,7 @@ impl Benchmark {
             .cluster
             .wait_for(1, |status| status.leader.is_some() && status.applied == status.last)
             .await?;
-        for id in self.cluster.members.keys().copied().collect::<Vec<_>>() {
+        for id in self.cluster.members.running() {
             self.cluster.wait_for(id, |member| member.applied >= status.last).await?;
         }
         Ok(status)
@@ -176,9 +176,9 @@ impl Benchmark {
         let (id, load) = (self.follower().await?, self.load());
         tokio::time::sleep(Duration::from_secs_f64(self.options.seconds * 0.8)).await;
         let applied = self.cluster.wait_for(id, |_| true).await?.applied;
-        self.cluster.members.remove(&id);
+        self.cluster.members.kill(id);
         let start = Instant::now();
-        self.cluster.start(id)?;
+        self.cluster.start(id);
         self.cluster.wait_for(id, |_| true).await?;
         let query = vec![Statement::new("SELECT max(id) FROM history")];
         self.cluster.client(&[id]).query_at(ReadLevel::AtLeast(applied), &query).await??;
@@ -192,10 +192,10 @@ impl Benchmark {
         let id = self.follower().await?;
         let (last, database) = (self.cluster.wait_for(id, |_| true).await?.last, self.cluster.database(id));
         let before = self.written.load(Relaxed);
-        self.cluster.members.remove(&id);
+        self.cluster.members.kill(id);
         self.load().await??;
         let target = self.settle().await?.last;
-        self.cluster.start(id)?;
+        self.cluster.start(id);
         // The time counts from the last status without a new entry, so it excludes the restart and the reconnection.
         let mut start = Instant::now();
         let has_caught_up = |status: &quorate::Status| {
@@ -236,13 +236,21 @@ async fn main() -> Result<(), Failure> {
     let (alone, batched, copy) = (alone(&file, &options, 1)?, alone(&file, &options, 1000)?, copy(&file)?);
     println!("| measure | {} MiB | details |\n|---|---|---|", options.mebibytes);
 
-    let mut bench = Benchmark { cluster: Cluster::new(directory.path())?, options, written: Arc::default() };
-    bench.cluster.start(1)?;
+    let mut bench = Benchmark { cluster: Cluster::new(directory)?, options, written: Arc::default() };
+    bench.cluster.start(1);
     bench.settle().await?;
     let rows_before = bench.count_history(1).await?;
     fs::remove_dir_all(initial)?;
     let added = [bench.add(2).await?, bench.add(3).await?];
-    let mut memory = |id| bench.cluster.proc_field(id, "status", "VmHWM:").map(|kibibytes| kibibytes >> 10);
+    let memory = |id| {
+        bench
+            .cluster
+            .members
+            .process(id)
+            .status_field("VmHWM:")
+            .map(|kib| kib >> 10)
+            .ok_or("/proc reports no memory")
+    };
     let (sender, receiver) = (memory(1)?, memory(2)?.max(memory(3)?));
 
     let (load::Outcome { per_second: live, latency }, written) = bench.live().await?;

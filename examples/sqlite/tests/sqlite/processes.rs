@@ -12,6 +12,7 @@ use quorate::admin::AdminClient;
 use quorate::client::{Remote, Secret};
 use quorate::config::ClientConfig;
 use quorate::disk::OnDisk;
+use quorate::engine::Engine;
 use quorate::{Client, Status};
 use replicated_sqlite::{Command, Sqlite, Statement, Value, cluster_name};
 use serde_json::{Value as Json, json};
@@ -78,30 +79,19 @@ impl Cluster {
     }
 
     fn program(&self) -> Program {
-        let mut program = Program::new(env!("CARGO_BIN_EXE_replicated-sqlite"));
-        program.current_dir(self.members.directory()).args([
-            "--secret",
-            "secret",
-            "--cluster",
-            &self.name,
-            "--members",
-            &self.members.address_list(1..=3, "client"),
-        ]);
-        program
+        let members = self.members.address_list(1..=3, "client");
+        let arguments = format!("--secret secret --cluster {} --members {members}", self.name);
+        self.members.command_for(1, env!("CARGO_BIN_EXE_replicated-sqlite"), &arguments)
     }
 
     fn start_member(&mut self, id: u64) {
+        let own =
+            self.members.expand(id, "serve {id} --data {id} --listen {host}:{client} --feed {host}:{feed}");
         let mut program = self.program();
-        program.args(["serve", &id.to_string(), "--data", &id.to_string(), "--engine", self.engine]);
-        program.args([
-            "--peers",
-            &self.members.address_list(1..=id.max(3), "peer"),
-            "--listen",
-            &self.members.address(id, "client"),
-        ]);
-        program.args(["--feed", &self.members.address(id, "feed"), "--webhook", &self.webhook]);
-        program.args(if id == 4 { &["--join"][..] } else { &["--initial", "initial"] });
-        self.members.launch(id, &mut program);
+        program.args(own.split(' ')).args(["--engine", self.engine, "--webhook", &self.webhook]);
+        program.args(["--peers", &self.members.address_list(1..=id.max(3), "peer")]);
+        self.members
+            .launch(id, program.args(if id == 4 { &["--join"][..] } else { &["--initial", "initial"] }));
     }
 
     /// Runs the program as a client, and returns its output.
@@ -113,14 +103,9 @@ impl Cluster {
 
     /// Runs `quorate` against member 1, and returns its output.
     async fn quorate(&self, arguments: &str) -> String {
-        let mut quorate = tokio::process::Command::new(tests::programs::operator_tool());
-        quorate.current_dir(self.members.directory()).args([
-            "--secret-file",
-            "secret",
-            "--endpoint",
-            &self.members.address(1, "client"),
-        ]);
-        let output = quorate.args(arguments.split(' ')).output().await.unwrap();
+        let arguments = format!("--secret-file secret --endpoint {{host}}:{{client}} {arguments}");
+        let quorate = self.members.command_for(1, tests::programs::operator_tool(), &arguments);
+        let output = tokio::process::Command::from(quorate).output().await.unwrap();
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     }
 
@@ -200,8 +185,8 @@ fn transfer(account: i64, amount: i64) -> Command {
     ])
 }
 
-async fn members_serve_timer_webhook_and_feed(engine: &'static str) {
-    let mut cluster = Cluster::start(engine).await;
+async fn members_serve_timer_webhook_and_feed<E: Engine>() {
+    let mut cluster = Cluster::start(E::NAME.0).await;
     let client = cluster.client(1..=3);
     let select = async |sql: &str| client.query(&vec![Statement::new(sql)]).await.unwrap();
     let timer = r#"["INSERT INTO quorate_timers VALUES (1, (unixepoch() + 2) * 1000, ?) RETURNING id",
@@ -218,7 +203,7 @@ async fn members_serve_timer_webhook_and_feed(engine: &'static str) {
         }
     }
     // Leaderless Paxos has a fixed membership. Only a snapshot can give the new member the initial rows.
-    if engine != "paxos" {
+    if E::CAPABILITIES.membership_change {
         cluster.start_member(4);
         cluster.run(&["add", "4", &cluster.members.address(4, "peer")]).await;
         assert_eq!(cluster.page(4, &feed_start).await.0, 410);
@@ -278,23 +263,8 @@ async fn assert_replicas_are_equal(cluster: &Cluster) {
     }
 }
 
-#[tokio::test]
-async fn raft_cluster_from_initial_database_serves_webhook_and_feed() {
-    members_serve_timer_webhook_and_feed("raft").await;
-}
-
-#[tokio::test]
-async fn multi_paxos_cluster_from_initial_database_serves_webhook_and_feed() {
-    members_serve_timer_webhook_and_feed("multi-paxos").await;
-}
-
-#[tokio::test]
-async fn paxos_cluster_from_initial_database_serves_webhook_and_feed() {
-    members_serve_timer_webhook_and_feed("paxos").await;
-}
-
-async fn database_is_recovered_and_restored(engine: &'static str) {
-    let mut cluster = Cluster::start(engine).await;
+async fn database_is_recovered_and_restored<E: Engine>() {
+    let mut cluster = Cluster::start(E::NAME.0).await;
     let add = async |cluster: &Cluster, amount: i64| {
         let sql = format!("UPDATE accounts SET balance = balance + {amount} WHERE id = 1 RETURNING balance");
         value(cluster.client([1]).execute(&transaction(&[&sql])).await.unwrap())
@@ -323,17 +293,6 @@ async fn database_is_recovered_and_restored(engine: &'static str) {
     assert_replicas_are_equal(&cluster).await;
 }
 
-#[tokio::test]
-async fn raft_database_is_recovered_and_restored_offline() {
-    database_is_recovered_and_restored("raft").await;
-}
-
-#[tokio::test]
-async fn multi_paxos_database_is_recovered_and_restored_offline() {
-    database_is_recovered_and_restored("multi-paxos").await;
-}
-
-#[tokio::test]
-async fn paxos_database_is_recovered_and_restored_offline() {
-    database_is_recovered_and_restored("paxos").await;
-}
+tests::each!(raft, quorate::Raft, async members_serve_timer_webhook_and_feed, database_is_recovered_and_restored);
+tests::each!(multi_paxos, quorate::MultiPaxos, async members_serve_timer_webhook_and_feed, database_is_recovered_and_restored);
+tests::each!(paxos, quorate::Paxos, async members_serve_timer_webhook_and_feed, database_is_recovered_and_restored);

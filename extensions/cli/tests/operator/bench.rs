@@ -5,8 +5,7 @@ use std::process::Stdio;
 use quorate::changes::ChangePosition;
 use quorate::client::{ClientAccess, Permission, Secret};
 use quorate::config::ClientListenerConfig;
-use quorate::local::{LocalNetwork, MemoryLog};
-use quorate::{Node, NodeConfig, Raft};
+use quorate::{NodeConfig, Raft};
 use tests::sum::Sum;
 use tests::wait::eventually;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -45,13 +44,9 @@ async fn bench_fills_log_but_not_state_or_change_stream() {
 
 #[tokio::test]
 async fn bench_writes_count_towards_snapshots_of_every_member() {
-    let network = LocalNetwork::new();
     let config = NodeConfig::default().snapshot_every_bytes(1 << 20);
-    let nodes = [1, 2, 3].map(|id| {
-        let builder = Node::builder("counters", id, [1, 2, 3], Sum::default());
-        let builder = builder.storage(MemoryLog::new()).transport(network.transport(id));
-        builder.engine::<Raft>().config(config.clone()).start().unwrap()
-    });
+    let setup = tests::ClusterSetup::<Raft>::new("counters", 1..=3).config(config);
+    let nodes: [_; 3] = setup.start(Sum::default).into_nodes();
     nodes[0].propose(1).await.unwrap();
     let access = ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
     let listener = ClientListenerConfig::default().open_with_access("127.0.0.1:0", nodes[0].clone(), access);

@@ -1,13 +1,11 @@
 //! Tests with hosts that serve several groups on a single port each.
 
-use std::path::Path;
-
 use quorate::client::{ClientAccess, Permission, Remote, Secret};
-use quorate::config::{ClientConfig, ClientListenerConfig, FileLogConfig};
+use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::host::SharedFileLog;
-use quorate::local::LocalNetwork;
 use quorate::{Client, ClientListener, Error, Host, Node, Raft, Tcp};
 use serde_json::{Value, from_str, json};
+use tests::ClusterSetup;
 use tests::sum::Sum;
 use tests::wait::eventually;
 
@@ -21,18 +19,15 @@ struct Machine {
     replicas: Vec<Node<Sum>>,
 }
 
+fn setup() -> ClusterSetup<Raft, SharedFileLog, Tcp> {
+    ClusterSetup::new("counters", 1..=3).for_hosts_on_files().on_tcp()
+}
+
 /// Starts 3 hosts, and returns them with their endpoints. Each group's sum starts at the group's number.
-async fn machines(directory: &Path) -> (Vec<Machine>, String) {
-    let (mut sockets, mut machines) = (Vec::new(), Vec::new());
+async fn machines(setup: &ClusterSetup<Raft, SharedFileLog, Tcp>) -> (Vec<Machine>, String) {
+    let mut machines = Vec::new();
     for id in 1..=3 {
-        sockets.push((id, Tcp::listen("127.0.0.1:0").await.unwrap()));
-    }
-    let peers: Vec<_> = sockets.iter().map(|(id, socket)| (*id, socket.local_addr())).collect();
-    for (id, socket) in sockets {
-        let config = FileLogConfig::default().segment_bytes(256 << 10);
-        let logs = SharedFileLog::open_with_config(directory.join(id.to_string()), config).unwrap();
-        let host = Host::builder("counters", id).storage(logs).transport(socket.with_peers(id, &peers));
-        let host = host.engine::<Raft>().start().unwrap();
+        let host = setup.start_host(id);
         let access = ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
         let access = access.anonymous(Permission::Write);
         let listener =
@@ -62,8 +57,8 @@ fn client(machines: &[Machine], group: u32, config: ClientConfig) -> Client<Sum>
 
 #[tokio::test]
 async fn clients_reach_named_group_while_groups_are_added_and_removed() {
-    let directory = tempfile::tempdir().unwrap();
-    let (machines, endpoints) = machines(directory.path()).await;
+    let setup = setup();
+    let (machines, endpoints) = machines(&setup).await;
     let default_group_client = Client::<Sum>::with_config(
         Remote::members("counters", addresses(&machines)),
         ClientConfig::default(),
@@ -107,14 +102,14 @@ async fn clients_reach_named_group_while_groups_are_added_and_removed() {
 
 #[tokio::test]
 async fn group_option_affects_and_names_only_that_group() {
-    let directory = tempfile::tempdir().unwrap();
-    let (machines, endpoints) = machines(directory.path()).await;
+    let setup = setup();
+    let (machines, endpoints) = machines(&setup).await;
     let (code, status) = run_until(&endpoints, "status --group 7", "No problems.").await;
     assert!(code == 0 && status.starts_with("Group 7: Node "), "{status}");
     let (_, status) = run_until(&endpoints, "status -g 7 --json", "\"status\"").await;
     assert!(status.matches("\"group\":7").count() >= 3, "{status}");
 
-    let backup = format!("backup {}", directory.path().join("backup").display());
+    let backup = format!("backup {}", setup.directory("backup").display());
     let (_, output) =
         run_until(&endpoints, &format!("--group 8 {backup}"), "backup of cluster counters").await;
     assert!(output.starts_with("Group 8: "), "{output}");
@@ -147,8 +142,8 @@ async fn group_option_affects_and_names_only_that_group() {
 
 #[tokio::test]
 async fn groups_command_lists_groups_of_all_hosts() {
-    let directory = tempfile::tempdir().unwrap();
-    let (machines, hosts) = machines(directory.path()).await;
+    let setup = setup();
+    let (machines, hosts) = machines(&setup).await;
     assert!(machines.iter().all(|it| it.listener.remove_group(0)));
     machines[1].replicas[2].shutdown().await;
     machines[2].listener.remove_group(8);
@@ -177,14 +172,10 @@ async fn groups_command_lists_groups_of_all_hosts() {
 
 #[tokio::test]
 async fn log_export_selects_group_and_reports_errors_as_json() {
-    let directory = tempfile::tempdir().unwrap();
-    let logs =
-        SharedFileLog::open_with_config(directory.path(), FileLogConfig::default().segment_bytes(256 << 10));
-    let host =
-        Host::builder("counters", 1).storage(logs.unwrap()).transport(LocalNetwork::new().transport(1));
-    let host = host.engine::<Raft>().start().unwrap();
+    let setup = setup();
+    let host = setup.start_host(1);
     host.group(7, [1], Sum::default()).start().unwrap().propose(7).await.unwrap();
-    let path = directory.path().display();
+    let path = setup.directory(1).display().to_string();
     assert_eq!(json_error("", &format!("log export {path}"), "in use by another process").await, (2, false));
     host.shutdown().await;
     for arguments in [format!("--group 7 log export {path}"), format!("log export {path} --group 7")] {

@@ -3,7 +3,6 @@
 use quorate::backup::RestoreListener;
 use quorate::client::{ClientAccess, ClientReply, ClientRequest, Endpoint, Permission, Remote, Secret};
 use quorate::config::ClientListenerConfig;
-use quorate::local::{LocalNetwork, MemoryLog};
 use quorate::machine::Payload;
 use quorate::{ApplyContext, Error, Node, Queryable, Raft, ReadLevel, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -36,8 +35,7 @@ impl Log {
 }
 
 fn single_node<S: StateMachine + Default>() -> Node<S> {
-    let builder = Node::builder("local", 1, [1], S::default()).engine::<Raft>();
-    builder.storage(MemoryLog::new()).transport(LocalNetwork::new().transport(1)).start().unwrap()
+    tests::lone_node("local", S::default()).engine::<Raft>().start().unwrap()
 }
 
 #[tokio::test]

@@ -23,7 +23,7 @@ use quorate::admin::NewCluster;
 use quorate::backup::{RestoreListener, restore_backup};
 use quorate::client::{ClientAccess, ListenerTls, Permission, Secret};
 use quorate::config::ClientListenerConfig;
-use quorate::local::{LocalNetwork, MemoryLog};
+use quorate::local::LocalNetwork;
 use quorate::{ClientListener, FileLog, Node, NodeConfig, Raft};
 use rcgen::{CertificateParams, KeyPair};
 use tempfile::NamedTempFile;
@@ -49,14 +49,11 @@ async fn cluster_on(network: &LocalNetwork) -> Nodes {
 }
 
 async fn cluster_with(network: &LocalNetwork, config: impl Fn(u64) -> NodeConfig) -> Nodes {
+    let setup = tests::ClusterSetup::<Raft>::new("counters", 1..=3);
     let mut nodes = Vec::new();
     for id in 1..=4 {
-        let builder = Node::builder("counters", id, [1, 2, 3], Sum::default())
-            .storage(MemoryLog::new())
-            .transport(network.transport(id))
-            .config(config(id))
-            .engine::<Raft>();
-        let node = if id > 3 { builder.join().start() } else { builder.start() }.unwrap();
+        let builder = setup.builder(id, Sum::default()).transport(network.transport(id));
+        let node = builder.config(config(id)).start().unwrap();
         let access = ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
         let listener = ClientListenerConfig::default().open_with_access("127.0.0.1:0", node.clone(), access);
         nodes.push((node, listener.await.unwrap()));

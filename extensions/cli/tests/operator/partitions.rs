@@ -7,13 +7,14 @@ use std::time::Duration;
 use futures::future::join_all;
 use quorate::client::{ClientAccess, Permission, Secret};
 use quorate::host::SharedFileLog;
-use quorate::local::{LocalNetwork, SharedMemoryLog};
+use quorate::local::LocalNetwork;
 use quorate::{ApplyContext, ClientListener, Host, Queryable, Raft, StateMachine, snapshot_with_serde};
 use quorate_partitions::{Key, KeyRange, Partition, Partitions, PartitionsConfig, PlannerConfig};
 use quorate_transactions::{Error, Table, Tablet};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use status_page::StatusPageConfig;
+use tests::ClusterSetup;
 use tests::browser::Browser;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
@@ -33,11 +34,10 @@ struct Hosts<S: Partition> {
 impl<S: Partition + Default> Hosts<S> {
     /// Starts `initial` hosts with these boundaries, and `joining` hosts that wait to be added.
     async fn start(initial: u64, joining: u64, cuts: &[&str]) -> Self {
-        let (network, mut partitions, mut listeners) = (LocalNetwork::new(), Vec::new(), Vec::new());
+        let setup = ClusterSetup::<Raft>::new("bank", 1..=initial).for_hosts();
+        let (mut partitions, mut listeners) = (Vec::new(), Vec::new());
         for id in 1..=initial + joining {
-            let host =
-                Host::builder("bank", id).storage(SharedMemoryLog::new()).transport(network.transport(id));
-            let host = host.engine::<Raft>().start().unwrap();
+            let host = setup.start_host(id);
             let planner = PlannerConfig::default().balance_leaders(false).interval(Duration::from_secs(1));
             let builder = Partitions::open(&host).config(PartitionsConfig::default().planner(planner));
             let builder = if id > initial {
@@ -51,7 +51,7 @@ impl<S: Partition + Default> Hosts<S> {
             partitions.push(started);
         }
         partitions[0].ready().await.unwrap();
-        Self { network, partitions, listeners }
+        Self { network: setup.network, partitions, listeners }
     }
 
     fn endpoint(&self) -> String {

@@ -14,13 +14,14 @@ use quorate::local::MemoryLog;
 use quorate::{ClientListener, Node, NodeConfig, Raft};
 use serde_json::Value;
 use status_page::StatusPage;
+use tests::faulty_log::FaultyLog;
 use tests::links::Links;
 use tests::process::RERUN;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::{SECRET, quorate, run_until};
-use faults::{Faults, FaultyLog, Machine};
+use faults::{Faults, Machine};
 
 /// A member with its listeners and its injected faults.
 struct Member {
@@ -37,8 +38,8 @@ impl Member {
         let builder =
             Node::builder("faults", id, [1, 2, 3], Machine::new(&faults)).engine::<Raft>().config(config);
         let builder =
-            builder.storage(FaultyLog(MemoryLog::new(), faults.clone())).transport(links.transport(id));
-        let node = builder.clock(faults.clone()).start().unwrap();
+            builder.storage(FaultyLog(MemoryLog::new(), faults.disk.clone())).transport(links.transport(id));
+        let node = builder.clock(faults.clock.clone()).start().unwrap();
         let access = ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
         let listener = ClientListenerConfig::default().open_with_access("127.0.0.1:0", node.clone(), access);
         let page = StatusPage::open("127.0.0.1:0", node.clone());
@@ -125,11 +126,11 @@ async fn replace_third(
 #[tokio::test]
 async fn full_disk_of_follower_is_shown_everywhere_and_blocks_wait() {
     let ([first, second, third], _links) = cluster().await;
-    third.faults.free_percent.store(10, Relaxed);
+    third.faults.disk.used_percent.store(90, Relaxed);
     first.assert_shows(ProblemKind::DiskLow, "Node 3: its disk has only 100.0 MiB of 1000.0 MiB free").await;
     assert_eq!(quorate(&first.endpoint(), "status").await.0, 0, "without --check a problem is no failure");
 
-    third.faults.free_percent.store(0, Relaxed);
+    third.faults.disk.used_percent.store(100, Relaxed);
     let (page, _) = second.assert_shows(ProblemKind::DiskFull, "Node 3: its disk is full").await;
     assert_eq!(page["failures_tolerated"], 0);
     assert!(third.get("/ready").await.starts_with("HTTP/1.0 503"));
@@ -140,7 +141,7 @@ async fn full_disk_of_follower_is_shown_everywhere_and_blocks_wait() {
     );
     run_until(&first.endpoint(), "wait 3", "Node 3 can be stopped.").await;
 
-    third.faults.free_percent.store(100, Relaxed);
+    third.faults.disk.used_percent.store(0, Relaxed);
     run_until(&first.endpoint(), "wait 2", "Node 2 can be stopped.").await;
     second.assert_clears(ProblemKind::DiskFull).await;
     let (code, output) = quorate(&first.endpoint(), "wait 9").await;
@@ -173,12 +174,12 @@ async fn blocked_state_machine_is_reported_as_apply_lag() {
 #[tokio::test]
 async fn hung_disk_is_reported_as_slow_sync() {
     let ([first, _second, third], _links) = cluster().await;
-    third.faults.is_disk_hung.store(true, Relaxed);
+    third.faults.disk.is_hung.store(true, Relaxed);
     first.node.propose(Vec::new()).await.unwrap();
     let (page, _) =
         first.assert_shows(ProblemKind::SlowSync, "Node 3: its disk has not completed a sync").await;
     assert_eq!(page["failures_tolerated"], 0);
-    third.faults.is_disk_hung.store(false, Relaxed);
+    third.faults.disk.is_hung.store(false, Relaxed);
     first.assert_clears(ProblemKind::SlowSync).await;
 }
 
@@ -202,11 +203,11 @@ async fn failed_snapshot_is_a_problem_until_a_snapshot_succeeds() {
 #[tokio::test]
 async fn wrong_clock_is_attributed_to_its_member_by_every_observer() {
     let ([first, _second, third], _links) = cluster().await;
-    third.faults.clock_ahead_ms.store(-3 * 3_600_000 - 60_000, Relaxed);
+    third.faults.clock.set_ahead_ms(-3 * 3_600_000 - 60_000);
     for observer in [&first, &third] {
         observer.assert_shows(ProblemKind::ClockSkew, "The wall clock of node 3 is 3 h behind").await;
     }
-    third.faults.clock_ahead_ms.store(0, Relaxed);
+    third.faults.clock.set_ahead_ms(0);
     first.assert_clears(ProblemKind::ClockSkew).await;
 }
 

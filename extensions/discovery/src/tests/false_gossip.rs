@@ -1,17 +1,16 @@
 //! Real nodes with arbitrary false gossip: no acknowledged write is lost, replicas do not diverge, and each term has at most 1 leader.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::config::FileLogConfig;
 use quorate::runtime::Role;
-use quorate::{ApplyContext, FileLog, Node, NodeId, Raft, StateMachine, Tcp};
+use quorate::{Node, NodeId, Raft};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
-use serde::{Deserialize, Serialize};
-use tokio::net::TcpListener;
+use tests::jobs::{Command, Jobs};
+use tests::wait::eventually;
+use tests::{ClusterSetup, TcpNetwork};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
@@ -20,36 +19,6 @@ use crate::autopilot::task::Task;
 use crate::datagram::JoinRequest;
 use crate::machine::{Machine, MachineId};
 use crate::profile::{Departure, Profile};
-
-/// A state machine that records all commands in order.
-#[derive(Clone, Default, Serialize, Deserialize)]
-struct History(Vec<u64>);
-
-impl StateMachine for History {
-    type Command = u64;
-    type Response = usize;
-
-    fn apply(&mut self, _: ApplyContext, command: u64) -> usize {
-        self.0.push(command);
-        self.0.len() - 1
-    }
-
-    quorate::snapshot_with_serde!(nonblocking);
-}
-
-/// Starts node `id`. Nodes 1 to 3 are the initial members, and node 4 joins.
-async fn start(id: u64, addresses: &[String], directory: &Path) -> Node<History> {
-    let peers: Vec<(u64, String)> = (1..=4).zip(addresses.iter().cloned()).collect();
-    let log = FileLog::open_with_config(
-        directory.join(id.to_string()),
-        FileLogConfig::default().segment_bytes(1 << 20),
-    );
-    let builder =
-        Node::builder("gossip", id, if id <= 3 { vec![1, 2, 3] } else { vec![id] }, History::default());
-    let builder =
-        builder.engine::<Raft>().storage(log.unwrap()).transport(Tcp::bind(id, &peers).await.unwrap());
-    if id <= 3 { builder } else { builder.join() }.start().unwrap()
-}
 
 /// Returns random machine reports, with arbitrary nodes and states at any of `addresses`.
 pub(super) fn false_gossip(rng: &mut StdRng, addresses: &[String]) -> Vec<Machine> {
@@ -73,33 +42,23 @@ pub(super) fn false_gossip(rng: &mut StdRng, addresses: &[String]) -> Vec<Machin
     (0..count).map(&mut machine).collect()
 }
 
-/// Retries a linearizable read on each node until a read succeeds, and returns the history.
-async fn read(nodes: &[Node<History>]) -> Vec<u64> {
-    for node in nodes.iter().cycle() {
-        if let Ok(history) = node.read(|history| history.0.clone()).await {
-            return history;
-        }
-        sleep(Duration::from_millis(50)).await;
-    }
-    unreachable!()
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn false_gossip_causes_no_data_loss_divergence_or_second_leader() {
-    let addresses = tests::ports::free_ports::<6>().map(|port| format!("127.0.0.1:{port}"));
-    // No node runs at the last 2 addresses.
-    let _reserved_ports = (TcpListener::bind(&addresses[4]).await, TcpListener::bind(&addresses[5]).await);
-    let (directory, mut nodes) = (tempfile::tempdir().unwrap(), Vec::new());
+    // Node 4 joins. No node runs at the last two addresses.
+    let network = TcpNetwork::new(1..=6);
+    let addresses = [1, 2, 3, 4, 5, 6].map(|id| network.address(id).to_string());
+    let _reserved_ports = [5, 6].map(|id| network.listen(id));
+    let peers: Vec<_> = (1..=4).map(|id| (id, network.address(id))).collect();
+    let setup = ClusterSetup::<Raft>::new("gossip", 1..=3).on_files();
+    let setup = setup.transports(move |id| network.listen(id).with_peers(id, &peers));
+    let mut nodes: Vec<_> = (1..=4).map(|id| setup.start_node(id, <Jobs>::default())).collect();
     let assigned = watch::Sender::new(Ok(true));
-    for id in 1..=4 {
-        nodes.push(start(id, &addresses, directory.path()).await);
-    }
     while nodes[0].add_learner(4, &addresses[3]).await.is_err() {}
     let ((gossip_sender, gossip_receiver), (commands, mut command_receiver)) =
         (watch::channel(Vec::new()), mpsc::channel(8));
     tokio::spawn(async move { while command_receiver.recv().await.is_some() {} });
     let policy = Policy { voters: 3, replace_after: Some(Duration::from_secs(1)), follows_moves: true };
-    let follow = |node: &Node<History>| {
+    let follow = |node: &Node<Jobs>| {
         let (requests, request_receiver) = mpsc::channel(8);
         tokio::spawn(
             Task::new(node.of_any_engine(), gossip_receiver.clone(), commands.clone(), policy)
@@ -122,12 +81,12 @@ async fn false_gossip_causes_no_data_loss_divergence_or_second_leader() {
         if round % 50 == 10 {
             nodes[stopped_index].shutdown().await;
         } else if round % 50 == 45 {
-            nodes[stopped_index] = start(stopped_index as u64 + 1, &addresses, directory.path()).await;
+            nodes[stopped_index] = setup.start_node(stopped_index as u64 + 1, <Jobs>::default());
             requests[stopped_index] = follow(&nodes[stopped_index]);
         }
-        let write = nodes[rng.random_range(0..4)].propose(round as u64);
-        if let Ok(Ok(at)) = timeout(Duration::from_millis(100), write).await {
-            acknowledged.push((at, round as u64));
+        let write = nodes[rng.random_range(0..4)].propose(Command::Add(round as u64));
+        if let Ok(Ok((len, _))) = timeout(Duration::from_millis(100), write).await {
+            acknowledged.push((len - 1, round as u64));
         }
         for status in
             nodes.iter().map(Node::status).filter(|it| it.role == Role::Leader && it.stopped.is_none())
@@ -137,11 +96,15 @@ async fn false_gossip_causes_no_data_loss_divergence_or_second_leader() {
         sleep(Duration::from_millis(40)).await;
     }
     gossip_sender.send_replace(Vec::new());
-    let history = timeout(Duration::from_secs(90), read(&nodes)).await.expect("the cluster did not recover");
+    let mut readers = nodes.iter().cycle();
+    let read = async || readers.next().unwrap().read(|jobs| jobs.numbers.clone()).await;
+    let history = eventually("a read at any node", read).await;
     assert!(!acknowledged.is_empty() && acknowledged.iter().all(|(at, command)| history[*at] == *command));
     for node in &nodes {
         let level = quorate::ReadLevel::AtLeast(quorate::machine::Index::ZERO);
-        let Ok(local_history) = node.read_at(level, |history| history.0.clone()).await else { continue };
+        let Ok(local_history) = node.read_at(level, |history| history.numbers.clone()).await else {
+            continue;
+        };
         assert!(
             local_history.iter().zip(&history).all(|(local_history, agreed)| local_history == agreed),
             "replicas diverged: {local_history:?}, {history:?}"

@@ -1,16 +1,16 @@
 //! [`Cluster`]: the member processes of one program, on an emulated network of their own.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::process::Stdio;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate_network::{Link, Network};
 use tempfile::TempDir;
+use tests::process::Process;
 use tokio::time::{sleep, timeout};
 
 use crate::client::Client;
@@ -30,7 +30,7 @@ const PEER_PORT: u16 = 2380;
 pub struct Cluster {
     pub program: Program,
     pub network: Network,
-    members: Mutex<Vec<Child>>,
+    members: Vec<Process>,
     directory: TempDir,
 }
 
@@ -45,7 +45,7 @@ impl Cluster {
     /// Starts a member on each host of `network`. Does not wait for a leader.
     pub fn start(program: &Program, network: Network) -> Result<Self, Failure> {
         let (program, directory) = (program.clone(), TempDir::new()?);
-        let cluster = Self { program, network, members: Mutex::default(), directory };
+        let mut cluster = Self { program, network, members: Vec::new(), directory };
         let hosts = 0..cluster.network.hosts();
         let peers = hosts.clone().map(|host| format!("n{host}={}", cluster.url(host, PEER_PORT)));
         let peers = peers.collect::<Vec<_>>().join(",");
@@ -58,8 +58,10 @@ impl Cluster {
             command.args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url]);
             // etcd's default quota would reject the writes of long runs.
             command.arg(format!("--quota-backend-bytes={}", 8_u64 << 30));
-            let log = File::create(cluster.data(host).with_extension("log"))?;
-            cluster.members().push(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn()?);
+            let log = fs::File::create(cluster.data(host).with_extension("log"))?;
+            cluster
+                .members
+                .push(Process::spawn(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log))?);
         }
         Ok(cluster)
     }
@@ -86,10 +88,6 @@ impl Cluster {
 
     fn data(&self, host: usize) -> PathBuf {
         self.directory.path().join(format!("n{host}"))
-    }
-
-    fn members(&self) -> MutexGuard<'_, Vec<Child>> {
-        self.members.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Runs `work` with `count` clients for each of `hosts`. A client is connected to the member on its own host.
@@ -122,7 +120,7 @@ impl Cluster {
     pub fn leader(&self) -> Result<usize, Failure> {
         let (begin, name) = (Instant::now(), &self.program.name);
         for host in (0..self.network.hosts()).cycle().take_while(|_| begin.elapsed() < TIMEOUT) {
-            if let Some(status) = self.members()[host].try_wait()? {
+            if let Some(status) = self.members[host].exit_status() {
                 return Err(
                     format!("a member of {name} has ended ({status}): {}", self.last_log_line(host)).into()
                 );
@@ -157,14 +155,14 @@ impl Cluster {
     }
 
     /// Sends SIGKILL to the member on `host`.
-    pub fn kill(&self, host: usize) -> io::Result<()> {
-        self.members()[host].kill()
+    pub fn kill(&self, host: usize) {
+        self.members[host].kill();
     }
 
     /// Returns the total CPU time of all members.
     pub fn cpu_time(&self) -> Result<Duration, Failure> {
         let mut ticks = 0;
-        for member in self.members().iter() {
+        for member in &self.members {
             let status = fs::read_to_string(format!("/proc/{}/stat", member.id()))?;
             let (_, fields) = status.rsplit_once(") ").ok_or("/proc reports no CPU time")?;
             // The fields `utime` and `stime`.
@@ -210,22 +208,8 @@ impl Cluster {
 
     /// Returns the highest value of the memory field `field` (such as `VmRSS:`) among the members, in GB.
     pub fn gigabytes(&self, field: &str) -> Result<f64, Failure> {
-        let mut most: f64 = 0.0;
-        for member in self.members().iter() {
-            let status = fs::read_to_string(format!("/proc/{}/status", member.id()))?;
-            let kibibytes =
-                status.lines().find_map(|line| line.strip_prefix(field)?.trim().strip_suffix(" kB"));
-            most = most.max(kibibytes.ok_or("/proc reports no memory")?.parse()?);
-        }
-        Ok(most * 1024.0 / 1e9)
-    }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        for member in self.members().iter_mut() {
-            let _ = (member.kill(), member.wait());
-        }
+        let most = self.members.iter().filter_map(|member| member.status_field(field)).max();
+        Ok(f64::from(u32::try_from(most.ok_or("/proc reports no memory")?)?) * 1024.0 / 1e9)
     }
 }
 

@@ -53,7 +53,10 @@ pub fn measure(table: &mut Table<'_>, fault: Fault) -> Result<(), Failure> {
                 cluster.network.isolate(leader);
                 Ok(())
             }
-            Fault::Kill => Ok(cluster.kill(leader)?),
+            Fault::Kill => {
+                cluster.kill(leader);
+                Ok(())
+            }
         };
         cluster.with_clients(&[cluster.follower_of(leader)], 16, async |clients| {
             write_through(&clients, inject).await

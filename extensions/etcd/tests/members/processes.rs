@@ -139,11 +139,8 @@ impl Cluster {
 
     fn add_flags<'a>(&self, command: &'a mut Command, id: u64, state: &str) -> &'a mut Command {
         let listed = (1..=id.max(3)).map(|id| format!("n{id}={}", self.peer_url(id)));
-        command.arg("--name").arg(format!("n{id}"));
-        command.arg("--data-dir").arg(self.data(id));
-        command.arg(format!("--engine={}", self.engine));
-        command.arg(format!("--listen-client-urls={}", self.client_url(id)));
-        command.arg(format!("--listen-metrics-urls=http://{}", self.address(id, "metrics")));
+        let own = "--name n{id} --data-dir {data} --listen-client-urls=http://{host}:{client} --listen-metrics-urls=http://{host}:{metrics}";
+        command.args(own.split(' ').map(|word| self.expand(id, word))).args(["--engine", &self.engine]);
         command.arg(format!("--listen-peer-urls={}", self.peer_url(id)));
         command.arg(format!("--initial-cluster={}", listed.collect::<Vec<_>>().join(",")));
         command.arg(format!("--initial-cluster-state={state}"));

@@ -1,11 +1,8 @@
 //! Tests of the store: responses, expiry and snapshots.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use quorate::machine::{Index, LogTime, Snapshot};
 use quorate::{ApplyContext, Node, StateMachine, local};
-use tokio::time::{sleep, timeout};
 
 use crate::protocol::limits::Limits;
 use crate::protocol::request::Request;
@@ -184,12 +181,8 @@ async fn timer_in_idle_cluster_removes_expired_keys_everywhere() {
     }
     let nodes: [Node<Store>; 3] = local::cluster(|| initial.store.clone()).unwrap();
     for node in &nodes {
-        let emptied = async {
-            while node.read(|store| store.keys.len()).await != Ok(0) {
-                sleep(Duration::from_millis(5)).await;
-            }
-        };
-        timeout(Duration::from_secs(60), emptied).await.expect("the expired keys are removed");
+        let is_empty = async || node.read(|store| store.keys.len()).await == Ok(0);
+        ::tests::wait::eventually("the expired keys are removed", is_empty).await;
     }
 }
 

@@ -10,9 +10,9 @@ use redis::RedisResult;
 use tests::wait::eventually_blocking;
 
 use crate::differential::{RawConnection, encode};
-use crate::processes::{Cluster, TIMEOUT};
 #[cfg(target_os = "linux")]
-use crate::{processes::command, stopped::resident_kib};
+use crate::processes::command;
+use crate::processes::{Cluster, TIMEOUT};
 
 /// Most libraries send a whole pipeline before they read. This pipeline exceeds the socket buffers of both sides.
 #[test]
@@ -96,7 +96,7 @@ fn info_has_fields_that_tools_expect() {
 /// Returns the resident memory of a member, in bytes.
 #[cfg(target_os = "linux")]
 fn resident(cluster: &Cluster, id: u64) -> u64 {
-    resident_kib(cluster, id).expect("/proc is readable") << 10
+    cluster.process(id).status_field("VmRSS:").expect("/proc is readable") << 10
 }
 
 /// Snapshots and the log must not keep the deleted values in memory either.

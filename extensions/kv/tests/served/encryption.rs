@@ -1,13 +1,12 @@
 //! TLS for Redis clients, browsers and `kv client`.
 
 use std::fs;
-use std::io::Write;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use crate::files::Files;
 use crate::processes::{Cluster, assert_refused, kv};
 use tests::ports::free_ports;
-use tests::process::{is_installed, output_of};
+use tests::process::{is_installed, output_of, run_with_input};
 use tests::wait::eventually_blocking;
 
 /// Returns an unstarted cluster with the additional `options`, whose members present the certificate for 127.0.0.1 to clients.
@@ -31,16 +30,7 @@ fn redis_clients_connect_with_tls() {
         client
             .args(["-p", &port, "--tls", "--cacert", authority, "-x", "ECHO"])
             .env("REDISCLI_AUTH", "sesame");
-        let mut client = client
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("the start succeeds");
-        // A client that cannot connect does not read its input.
-        let _ = client.stdin.take().expect("stdin is piped").write_all(text.as_bytes());
-        String::from_utf8(client.wait_with_output().expect("the process exits").stdout)
-            .expect("the output is UTF-8")
+        String::from_utf8(run_with_input(&mut client, text).stdout).expect("the output is UTF-8")
     };
     let status = |options: &[&str]| {
         output_of(

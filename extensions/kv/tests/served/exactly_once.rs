@@ -1,11 +1,9 @@
 //! `kv client`, as a separate process. `tests/nemesis` runs it while members fail.
 
-use std::io::Write;
-use std::process::Stdio;
 use std::thread::sleep;
 use std::time::Duration;
 
-use tests::process::output_of;
+use tests::process::{output_of, run_with_input};
 use tests::wait::eventually_blocking;
 
 use crate::processes::{Cluster, assert_refused};
@@ -44,16 +42,8 @@ fn client_single_command_prints_reply_or_error() {
 #[test]
 fn client_stdin_executes_lines_and_transaction_in_order() {
     let cluster = Cluster::start_with(&SESSIONS);
-    let mut process = cluster
-        .session_client()
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("kv starts");
     let script = "SET k \"a b\"\n\nAPPEND k !\nGET k\nMULTI\nINCR n\nGET k\nEXEC\nWATCH k\nGET n\n";
-    process.stdin.take().expect("stdin is piped").write_all(script.as_bytes()).expect("the I/O succeeds");
-    let exit = process.wait_with_output().expect("the process exits");
+    let exit = run_with_input(&mut cluster.session_client(), script);
     let output = String::from_utf8_lossy(&exit.stdout).into_owned();
     let lines: Vec<&str> = output.lines().collect();
     assert_eq!(lines[..6], ["OK", "4", "a b!", "OK", "QUEUED", "QUEUED"], "{output}");

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use tests::copy_directory;
 use tests::process::output_of;
 use tests::programs;
 use tests::wait::eventually_blocking;
@@ -15,18 +16,6 @@ use crate::selected;
 /// Runs `kv unsafely-recover` on the data directory of member 1.
 fn recover(data: &Path, words: &[&str]) -> Result<String, String> {
     output_of(kv().args(["unsafely-recover", "--id", "1", "--data"]).arg(data).args(words))
-}
-
-pub(crate) fn copy_directory(from: &Path, to: &Path) {
-    fs::create_dir(to).unwrap();
-    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
-        let to = to.join(entry.file_name());
-        if entry.file_type().unwrap().is_dir() {
-            copy_directory(&entry.path(), &to);
-        } else {
-            fs::copy(entry.path(), to).unwrap();
-        }
-    }
 }
 
 #[test]

@@ -6,12 +6,12 @@ use std::path::Path;
 use std::process::Command;
 
 use tests::engines::Needs;
+use tests::files::{copy_directory, flip_in_segment};
 use tests::process::output_of;
 use tests::programs;
 use tests::wait::eventually_blocking;
 
 use crate::processes::Cluster;
-use crate::recovery::copy_directory;
 use crate::selected;
 
 const VALUE: &str = "a value that is found in a file";
@@ -29,7 +29,7 @@ fn cluster_with_damaged_member() -> Cluster {
     assert!(running.contains("is in use by another process"), "{running}");
     cluster.terminate(1);
     assert!(log(&["quarantine"], &cluster.data(1)).unwrap().contains("the log is intact"));
-    flip_a_bit_of(VALUE, &cluster.data(1));
+    flip_in_segment(&cluster.data(1), VALUE.as_bytes());
     let refused = output_of(&mut cluster.command(1)).unwrap_err();
     assert!(refused.contains("run `quorate log quarantine`"), "{refused}");
     cluster
@@ -119,7 +119,7 @@ fn member_with_damaged_log_rejoins_automatically() {
     };
     let before = eventually_blocking("the store IDs to be known", || disk(&cluster));
     cluster.terminate(damaged);
-    flip_a_bit_of(VALUE, &cluster.data(damaged));
+    flip_in_segment(&cluster.data(damaged), VALUE.as_bytes());
     cluster.start_member(damaged);
     eventually_blocking("the member to vote with a new store ID", || {
         disk(&cluster).filter(|disk| *disk != before)
@@ -133,17 +133,4 @@ fn member_with_damaged_log_rejoins_automatically() {
         cluster.query::<(String, String)>(damaged, &["MGET", "k", "l"]).unwrap(),
         (VALUE.into(), "w".into())
     );
-}
-
-fn flip_a_bit_of(value: &str, directory: &Path) {
-    for path in
-        fs::read_dir(directory).unwrap().map(|item| item.unwrap().path()).filter(|path| path.is_file())
-    {
-        let mut bytes = fs::read(&path).unwrap();
-        if let Some(at) = bytes.windows(value.len()).position(|window| window == value.as_bytes()) {
-            bytes[at] ^= 1;
-            return fs::write(&path, bytes).unwrap();
-        }
-    }
-    panic!("{value:?} is in no file");
 }

@@ -1,8 +1,6 @@
 //! A member is paused with SIGSTOP. Its kernel accepts data until the socket buffers are full, and the member never responds. The queues of
 //! the other members must stay bounded.
 
-use std::fs;
-
 use crate::processes::{Cluster, MEMBERS, command};
 
 /// Size of each value. All writes go to the same key, so a member's memory consists of queues and caches.
@@ -13,13 +11,6 @@ const WARM_UP: usize = 160;
 const WRITES: usize = 600;
 /// The limit of a peer's queue of entries (64 MiB), plus 64 MiB for memory that the allocator retains.
 const GROWTH_KIB_MAX: u64 = 128 << 10;
-
-/// Returns the resident memory of a member in KiB, or `None` on a system without `/proc`.
-pub(crate) fn resident_kib(cluster: &Cluster, id: u64) -> Option<u64> {
-    let status = fs::read_to_string(format!("/proc/{}/status", cluster.process(id).id())).ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    line.trim().trim_end_matches(" kB").parse().ok()
-}
 
 fn write(cluster: &Cluster, at: u64, count: usize) {
     let mut connection = cluster.connect(at).expect("the member accepts connections");
@@ -33,7 +24,7 @@ fn write(cluster: &Cluster, at: u64, count: usize) {
 #[test]
 fn paused_member_keeps_peer_memory_bounded() {
     let cluster = Cluster::start();
-    if resident_kib(&cluster, 1).is_none() {
+    if cluster.process(1).status_field("VmRSS:").is_none() {
         println!("skipped: this system does not report the memory of a process");
         return;
     }
@@ -41,7 +32,7 @@ fn paused_member_keeps_peer_memory_bounded() {
     let stopped = leader % 3 + 1;
     write(&cluster, leader, WARM_UP);
     let others: Vec<u64> = MEMBERS.into_iter().filter(|id| *id != stopped).collect();
-    let resident = |id: &u64| resident_kib(&cluster, *id).expect("/proc is readable");
+    let resident = |id: &u64| cluster.process(*id).status_field("VmRSS:").expect("/proc is readable");
     let before: Vec<u64> = others.iter().map(resident).collect();
     cluster.process(stopped).signal("-STOP");
     let mut peak = before.clone();

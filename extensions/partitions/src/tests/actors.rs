@@ -4,7 +4,6 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use consensus_api::{Engine, GroupId, NodeId};
-use futures::future::BoxFuture;
 use node::{Host, NodeConfig};
 use storage_file::SharedFileLog;
 use testkit::Random;
@@ -34,7 +33,7 @@ pub(crate) struct Actor<S: Partition = Table> {
     pub(crate) process: Process,
     pub(crate) history: Arc<Mutex<History>>,
     pub(crate) fault_state: FaultState,
-    pub(crate) logs: Arc<dyn Logs>,
+    pub(crate) host: Host<(), ()>,
 }
 
 impl<S: Partition> Clone for Actor<S> {
@@ -44,31 +43,8 @@ impl<S: Partition> Clone for Actor<S> {
             process: self.process.clone(),
             history: self.history.clone(),
             fault_state: self.fault_state.clone(),
-            logs: self.logs.clone(),
+            host: self.host.clone(),
         }
-    }
-}
-
-/// Access to the logs of a host with any engine.
-pub(crate) trait Logs: Send + Sync {
-    fn groups(&self) -> Vec<GroupId>;
-
-    fn quiescent(&self) -> usize;
-
-    fn remove(&self, group: GroupId) -> BoxFuture<'_, ()>;
-}
-
-impl<E> Logs for Host<(), E> {
-    fn groups(&self) -> Vec<GroupId> {
-        self.groups()
-    }
-
-    fn quiescent(&self) -> usize {
-        self.status().resting
-    }
-
-    fn remove(&self, group: GroupId) -> BoxFuture<'_, ()> {
-        Box::pin(async move { self.remove(group).await.unwrap() })
     }
 }
 
@@ -80,7 +56,7 @@ impl<S: Partition> HostProgram for Actor<S> {
     }
 
     fn quiescent_groups(&self) -> usize {
-        self.logs.quiescent()
+        self.host.status().resting
     }
 
     fn keys() -> Vec<Vec<u8>> {
@@ -104,7 +80,7 @@ impl<S: Partition<Query = Lookup, Answer = Rows>> Actor<S> {
         let host = fault_state.start_host(boot, group_config, check_votes).await?;
         let partitions = open(&host).start()?;
         map.get_or_init(|| partitions.context().latest.clone());
-        Ok(Self { partitions, process, history, fault_state, logs: Arc::new(host) })
+        Ok(Self { partitions, process, history, fault_state, host: host.erased() })
     }
 
     pub(crate) fn history(&self) -> MutexGuard<'_, History> {
@@ -135,7 +111,7 @@ impl<S: Partition<Query = Lookup, Answer = Rows>> Actor<S> {
 
     /// Removes the log of `group` with its votes, as if the disk had lost it.
     pub(crate) async fn lose_log(&self, group: GroupId) {
-        self.logs.remove(group).await;
+        self.host.remove(group).await.unwrap();
         self.history().votes_by_replica.remove(&(self.process.id(), group));
     }
 }

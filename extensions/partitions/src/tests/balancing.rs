@@ -261,7 +261,7 @@ fn dead_host(engine: TestEngine) -> Violations {
     world.history().is_over = true;
     world.run_ok_on(4, async |actor| actor.scan().await);
     world.history().check_linearizable();
-    world.history().broken.clone()
+    world.history().violations()
 }
 
 fn two_dead_hosts(engine: TestEngine) -> Violations {

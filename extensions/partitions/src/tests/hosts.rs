@@ -1,16 +1,14 @@
-//! Partitions on real hosts in one process: with threads and real time, in memory or with files and sockets.
+//! Partitions on real hosts in one process: with threads and real time.
 
-use std::collections::BTreeMap;
-use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use consensus_api::{GroupId, NodeId};
-use node::{Host, LocalNetwork, NodeConfig, SharedMemoryLog};
+use ::tests::ClusterSetup;
+use ::tests::wait::Wait;
+use consensus_api::GroupId;
+use node::NodeConfig;
 use quorate::config::RaftConfig;
-use quorate::{Raft, Tcp};
-use storage_file::{FileLogConfig, SharedFileLog};
+use quorate::engine::AutoEngine;
+use quorate::{Host, Raft};
 
 use super::actors::all_keys;
 use super::table::{Append, Lookup, Rows, Table};
@@ -19,27 +17,17 @@ use crate::{
     Report, Span,
 };
 
-type TestHost = Host<(), Raft>;
-
 /// A timeout that does not expire even on a slow machine.
 const LONG: Duration = Duration::from_secs(300);
 
-fn groups() -> NodeConfig {
-    NodeConfig::default().request_deadline(LONG).command_bytes_max(4 << 10)
-}
-
-fn open(host: &TestHost) -> PartitionsBuilder<Table, (), Raft> {
+fn open(host: &Host<Raft>) -> PartitionsBuilder<Table, AutoEngine, Raft> {
     Partitions::open(host).config(PartitionsConfig::default().request_deadline(LONG).founding_timeout(LONG))
 }
 
-fn in_memory(count: u64) -> Vec<TestHost> {
-    let network = LocalNetwork::new();
-    let start = |id| {
-        let host =
-            Host::<()>::builder("table", id).storage(SharedMemoryLog::new()).transport(network.transport(id));
-        host.engine::<Raft>().group_config(groups()).start().unwrap()
-    };
-    (1..=count).map(start).collect()
+fn in_memory(count: u64) -> Vec<Host<Raft>> {
+    let config = NodeConfig::default().request_deadline(LONG).command_bytes_max(4 << 10);
+    let setup = ClusterSetup::new("table", 1..=count).config(config).for_hosts();
+    (1..=count).map(|id| setup.start_host(id)).collect()
 }
 
 /// Appends a value. Returns false if the outcome is unknown, because a slow machine may hold an election at any time.
@@ -48,13 +36,6 @@ async fn append(partitions: &Partitions<Table>, key: &Key, value: u64) -> bool {
         Ok(_) => true,
         Err(Error::OutcomeUnknown { .. }) => false,
         Err(error) => panic!("{error}"),
-    }
-}
-
-/// Retries an idempotent change, because a slow machine may hold an election at any time.
-async fn retry(change: impl AsyncFn() -> Result<(), Error>) {
-    while let Err(error) = change().await {
-        assert!(matches!(error, Error::OutcomeUnknown { .. } | Error::Unavailable { .. }), "{error}");
     }
 }
 
@@ -148,83 +129,6 @@ async fn start_invalid_options_fails_with_remedy() {
     assert!(error.contains("waits to be added"), "{error}");
 }
 
-/// Starts 5 hosts on ephemeral ports. Hosts 1 to 4 know each other; host 5 joins, and knows the voters of the map.
-async fn on_sockets(directory: &Path) -> BTreeMap<u64, (TestHost, Partitions<Table>, String)> {
-    let mut listeners = Vec::new();
-    for id in 1..=5 {
-        listeners.push((id, Tcp::listen("127.0.0.1:0").await.unwrap()));
-    }
-    let addresses: BTreeMap<u64, String> =
-        listeners.iter().map(|(id, it)| (*id, it.local_addr().to_string())).collect();
-    let start = |(id, listener): (u64, quorate::transport::TcpListener)| {
-        let is_known = |other: u64| other == id || other <= if id == 5 { 3 } else { 4 };
-        let peers = addresses.iter().filter(|(other, _)| is_known(**other));
-        let peers: Vec<(u64, &str)> = peers.map(|(other, address)| (*other, address.as_str())).collect();
-        let logs = SharedFileLog::open_with_config(
-            directory.join(id.to_string()),
-            FileLogConfig::default().segment_bytes(1 << 20),
-        );
-        let host = Host::<()>::builder("table", id)
-            .storage(logs.unwrap())
-            .transport(listener.with_peers(id, &peers[..]));
-        let host = host.engine::<Raft>().group_config(groups()).start().unwrap();
-        let partitions = if id == 5 { open(&host).join() } else { open(&host).hosts(1..=4).by_range([""]) };
-        (id, (host, partitions.start().unwrap(), addresses[&id].clone()))
-    };
-    listeners.into_iter().map(start).collect()
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn split_and_host_replacement_over_tcp_lose_no_write() {
-    let directory = tempfile::tempdir().unwrap();
-    let hosts = on_sockets(directory.path()).await;
-    let (client, operator, is_over) = (hosts[&4].1.clone(), &hosts[&2].1, Arc::new(AtomicBool::new(false)));
-    let stop = is_over.clone();
-    let writer = tokio::spawn(async move {
-        let mut acknowledged = Vec::new();
-        for (value, key) in (0..).zip(all_keys().collect::<Vec<_>>().into_iter().cycle()) {
-            acknowledged.push(append(&client, &key, value).await);
-            tokio::time::sleep(Duration::from_millis(20)).await;
-            if stop.load(Ordering::Relaxed) && value >= 16 {
-                break;
-            }
-        }
-        acknowledged
-    });
-    for at in ["i", "e"] {
-        retry(async || operator.split(at).await).await;
-    }
-    let is_address_recorded =
-        || operator.context().map_replica().status().membership.address(NodeId(1)).is_some();
-    while !is_address_recorded() {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    let taken = operator.add_host(5, &hosts[&1].2).await.unwrap_err().to_string();
-    assert!(taken.starts_with("host 1 is at"), "{taken}");
-    retry(async || operator.add_host(5, &hosts[&5].2).await).await;
-    retry(async || operator.drain(1).await).await;
-    retry(async || operator.run(&operator.plan().await?).await).await;
-    operator.settled().await.unwrap();
-    retry(async || operator.remove_host(1).await).await;
-    hosts[&1].0.shutdown().await;
-    is_over.store(true, Ordering::Relaxed);
-    let acknowledged = writer.await.unwrap();
-
-    let parts = rows(&hosts[&5].1, KeyRange::all()).await;
-    assert_eq!(parts.len(), 3);
-    let stored: Vec<u64> = parts.into_iter().flat_map(Rows::into_values).flatten().collect();
-    for (value, is_acknowledged) in (0..).zip(acknowledged) {
-        let count = stored.iter().filter(|stored| **stored == value).count();
-        assert!(count == 1 || (count == 0 && !is_acknowledged), "value {value} is there {count} times");
-    }
-    let map = operator.current_map().await.unwrap();
-    assert_eq!(map.hosts().collect::<Vec<_>>(), [2, 3, 4, 5].map(NodeId));
-    assert!(map.groups().any(|(_, placement)| placement.hosts().contains(&NodeId(5))), "{map}");
-    // The last hosts have no quorum. A host with a reconciler request in flight would wait for half of `LONG`.
-    let ended = futures::future::join_all(hosts.values().map(|(host, ..)| host.shutdown()));
-    let _ = tokio::time::timeout(Duration::from_secs(5), ended).await;
-}
-
 #[tokio::test]
 async fn report_ranks_hosts_by_engine_priority() {
     let hosts = in_memory(2);
@@ -250,12 +154,7 @@ async fn report_of_several_pages_has_every_replica() {
 /// Returns the first report in which all groups are healthy, because a slow machine may miss any timeout.
 async fn complete_report(partitions: &Partitions<Table>) -> Report {
     partitions.ready().await.unwrap();
-    for _ in 0..LONG.as_secs() {
-        let report = partitions.report().await.unwrap();
-        if report.groups().all(|group| group.health == GroupHealth::Healthy) {
-            return report;
-        }
-        tokio::time::sleep(Duration::from_secs(1)).await;
-    }
-    panic!("no report shows all groups as healthy");
+    let is_healthy = |report: &Report| report.groups().all(|group| group.health == GroupHealth::Healthy);
+    let wait = Wait { timeout: LONG, interval: Duration::from_secs(1) };
+    wait.until("healthy groups", async || Some(partitions.report().await.unwrap()).filter(is_healthy)).await
 }

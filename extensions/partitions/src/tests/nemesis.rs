@@ -13,7 +13,8 @@ use node::{Host, HostConfig, NodeConfig};
 use storage_file::SharedFileLog;
 use testkit::Random;
 use testkit::hosts::{
-    Boot, BootError, Fault, Faulty, Health, ReplicaFault, ReplicaFaults, Simulation, SlowStorage, Task,
+    Boot, BootError, Fault, Faulty, Health, ReplicaFault, ReplicaFaults, Scenario, Simulation, SlowStorage,
+    Task,
 };
 
 use super::{Map, Partition, Partitions};
@@ -198,7 +199,7 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
 
     /// Runs for `duration`, with a fault every `gap` on average, and up to 50 % longer for kinds that have not occurred. Calls `meanwhile`
     /// after each fault.
-    pub(crate) fn run(
+    pub(crate) fn inject_faults(
         mut self,
         gap: Duration,
         duration: Duration,
@@ -207,21 +208,12 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
         let (end, latest) = (self.sim.now() + duration, self.sim.now() + duration * 3 / 2);
         loop {
             let wait = self.random_duration(2 * gap);
-            self.wait(wait, |_| false);
+            self.run_for(wait);
             if self.sim.now() >= if self.assigned.is_empty() { end } else { latest } {
                 return self.occurred;
             }
             self.inject_next();
             meanwhile(self.sim);
-        }
-    }
-
-    /// Runs without new faults until `holds` is true, for at most `limit`.
-    fn wait(&mut self, limit: Duration, holds: impl Fn(&Self) -> bool) {
-        let end = self.sim.now() + limit;
-        while self.sim.now() < end && !holds(self) {
-            self.sim.run_for(POLL_INTERVAL.min(end.saturating_sub(self.sim.now())));
-            self.record_occurred();
         }
     }
 
@@ -363,9 +355,9 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
                 .any(|app| app.quiescent_groups() > 0)
         };
         self.fault_state.state().are_clients_paused = true;
-        self.wait(LONG, is_quiescent);
+        let is_quiescent = is_quiescent(self) || self.run_until(LONG, |nemesis| is_quiescent(nemesis));
         self.fault_state.state().are_clients_paused = false;
-        self.occurred.extend(is_quiescent(self).then_some(FaultKind::Machine(Fault::Storm)));
+        self.occurred.extend(is_quiescent.then_some(FaultKind::Machine(Fault::Storm)));
         self.sim.inject(Fault::Storm);
     }
 
@@ -382,7 +374,7 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
         });
         self.changes.push((FaultKind::LaggingSplit, change));
         // With one member receiving no frames, almost any other fault would block the split until that member recovers.
-        self.wait(LONG, |nemesis| nemesis.changes.last().is_some_and(|(_, change)| change.is_over()));
+        self.run_until(LONG, |nemesis| nemesis.changes.last().is_some_and(|(_, change)| change.is_over()));
         Some(())
     }
 
@@ -396,9 +388,21 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
             self.sim.crash_amid_writes_for(host, operations, down_for);
         }
     }
+}
+
+impl<A: HostProgram> Scenario for Nemesis<'_, A> {
+    type App = A;
+
+    fn simulation(&mut self) -> &mut Simulation<A> {
+        self.sim
+    }
+
+    fn poll_interval(&self) -> Duration {
+        POLL_INTERVAL
+    }
 
     /// Records the fault kinds that have occurred.
-    fn record_occurred(&mut self) {
+    fn check(&mut self) {
         let (counts, newest) = (self.fault_state.replica_faults.counts(), newest_map(self.sim));
         let map_of = |host: &NodeId| Some(self.sim.app(*host)?.partitions().map()).filter(|it| it.is_ready());
         let is_stale = |map: Arc<Map>| {

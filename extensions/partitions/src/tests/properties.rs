@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use consensus_api::{GroupId, NodeId};
+use testkit::hosts::Findings;
 use testkit::linearizability::{self, Call};
 
 use super::table::Rows;
@@ -74,15 +75,18 @@ pub(crate) struct History {
     pub(crate) wiped: BTreeSet<NodeId>,
     /// The keys that a recovery has rebuilt, with the stamp of its end. Earlier writes to these keys may be lost.
     pub(crate) losses: Vec<(Span, u64)>,
-    /// The first violation of each property.
-    pub(crate) broken: BTreeMap<Property, String>,
+    findings: Findings<Property>,
     /// True once clients and operators should stop.
     pub(crate) is_over: bool,
 }
 
 impl History {
     pub(crate) fn record_violation(&mut self, property: Property, details: String) {
-        self.broken.entry(property).or_insert(details);
+        self.findings.violate(property, details);
+    }
+
+    pub(crate) fn violations(&self) -> BTreeMap<Property, String> {
+        self.findings.violations().iter().cloned().collect()
     }
 
     pub(crate) fn acknowledged(&self) -> usize {

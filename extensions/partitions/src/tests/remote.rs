@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
+use ::tests::ClusterSetup;
 use ::tests::authority::Authority;
 use ::tests::wait::Wait;
 use bytes::Bytes;
@@ -13,8 +14,8 @@ use client::{
 };
 use consensus_api::{GroupId, NodeId, Payload, SessionOp};
 use futures::future::{join, join_all};
-use node::{Host, LocalNetwork, ReadLevel, SharedMemoryLog};
-use quorate::Raft;
+use node::{ReadLevel, SharedMemoryLog};
+use quorate::{Host, Raft};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
@@ -30,21 +31,22 @@ const POLL: Duration = Duration::from_millis(20);
 const WAIT: Wait = Wait { timeout: LONG, interval: POLL };
 
 struct Member {
-    host: Host<(), Raft>,
+    host: Host<Raft>,
     partitions: Partitions<Table>,
     listener: ClientListener,
 }
 
 /// Hosts 1 to 3, with ranges that are cut at "i". Further hosts join.
 struct Cluster {
-    network: LocalNetwork,
+    setup: ClusterSetup<Raft, SharedMemoryLog>,
     access: ClientAccess,
     members: BTreeMap<u64, Member>,
 }
 
 impl Cluster {
     async fn start(access: ClientAccess) -> Self {
-        let mut cluster = Self { network: LocalNetwork::new(), access, members: BTreeMap::new() };
+        let setup = ClusterSetup::new("table", 1..=3).for_hosts();
+        let mut cluster = Self { setup, access, members: BTreeMap::new() };
         for id in 1..=3 {
             cluster.start_host(id).await;
         }
@@ -53,8 +55,7 @@ impl Cluster {
     }
 
     async fn start_host(&mut self, id: u64) {
-        let host = Host::<()>::builder("table", id).storage(SharedMemoryLog::new());
-        let host = host.transport(self.network.transport(id)).engine::<Raft>().start().unwrap();
+        let host = self.setup.start_host(id);
         let builder = Partitions::open(&host);
         let partitions =
             if id > 3 { builder.join() } else { builder.hosts(1..=3).by_range(["i"]) }.start().unwrap();

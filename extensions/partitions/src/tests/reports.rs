@@ -97,7 +97,9 @@ fn idle_traffic(engine: TestEngine, partitions: u32, planner: fn(PlannerConfig) 
     world.run_ok_on(1, async |actor| actor.partitions.ready().await);
     world.sim.run_for(30 * SECOND);
     let is_awake = |sim: &Simulation<Actor>| {
-        sim.nodes().into_iter().any(|host| sim.app(host).unwrap().logs.quiescent() <= partitions as usize)
+        sim.nodes()
+            .into_iter()
+            .any(|host| sim.app(host).unwrap().host.status().resting <= partitions as usize)
     };
     let before = world.sim.traffic().bytes;
     assert!(!world.sim.run_until(20 * SECOND, is_awake), "the planner has woken a group");

@@ -459,5 +459,5 @@ fn hundreds_of_partitions_bootstrap_and_rebalance() {
         partitions.run(&partitions.plan().await?).await
     });
     assert_no_violation("Raft", world.finish());
-    assert_eq!(world.sim.app(4).unwrap().logs.groups().len(), 1 + 150);
+    assert_eq!(world.sim.app(4).unwrap().host.groups().len(), 1 + 150);
 }

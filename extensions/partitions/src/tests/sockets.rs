@@ -3,55 +3,36 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ::tests::wait::eventually;
+use ::tests::{ClusterSetup, TcpNetwork};
 use consensus_api::{Membership, NodeId};
-use node::{Host, NodeConfig};
-use quorate::{Raft, Tcp};
-use storage_file::{FileLogConfig, SharedFileLog};
-use tempfile::TempDir;
-use tokio::net::TcpSocket;
-use tokio::time::{sleep, timeout};
+use node::NodeConfig;
+use quorate::{Host, Raft, Tcp};
+use storage_file::SharedFileLog;
 
 use super::actors::all_keys;
 use super::table::{Append, Lookup, Table};
 use crate::{Error, Partitions, PartitionsConfig};
 
-/// A timeout that does not expire even on a slow machine.
-const LONG: Duration = Duration::from_secs(180);
-
 /// Hosts 1 to 3 with 2 partitions, and addresses for hosts 4 and 5.
 struct Cluster {
-    directory: TempDir,
+    setup: ClusterSetup<Raft, SharedFileLog>,
     addresses: BTreeMap<u64, String>,
-    /// Sockets that keep other tests from taking the port of a stopped host.
-    _reserved: Vec<TcpSocket>,
-    running: BTreeMap<u64, (Host<(), Raft>, Partitions<Table>)>,
+    running: BTreeMap<u64, (Host<Raft>, Partitions<Table>)>,
 }
 
 /// Repeats an idempotent call until it succeeds, because a slow machine may hold an election at any time.
 async fn retry<T>(call: impl AsyncFn() -> Result<T, Error>) -> T {
-    let end = tokio::time::Instant::now() + LONG;
-    loop {
-        match timeout(LONG, call()).await.expect("the call ends") {
-            Ok(output) => return output,
-            Err(error) if tokio::time::Instant::now() < end => println!("the call is repeated: {error}"),
-            Err(error) => panic!("{error}"),
-        }
-        sleep(Duration::from_millis(100)).await;
-    }
+    eventually("the call succeeds", call).await
 }
 
 impl Cluster {
     fn new() -> Self {
-        let reserve = |_| {
-            let socket = TcpSocket::new_v4().unwrap();
-            socket.set_reuseaddr(true).unwrap();
-            socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-            socket
-        };
-        let reserved: Vec<TcpSocket> = (1..=5).map(reserve).collect();
-        let addresses = (1..).zip(reserved.iter().map(|it| it.local_addr().unwrap().to_string())).collect();
-        let directory = tempfile::tempdir().unwrap();
-        Self { directory, addresses, _reserved: reserved, running: BTreeMap::new() }
+        let network = TcpNetwork::new(1..=5);
+        let addresses = (1..=5).map(|id| (id, network.address(id).to_string())).collect();
+        let config = NodeConfig::default().request_deadline(Duration::from_secs(2));
+        let setup = ClusterSetup::new("table", 1..=3).config(config).for_hosts_on_files();
+        Self { setup, addresses, running: BTreeMap::new() }
     }
 
     async fn filled() -> Self {
@@ -65,15 +46,10 @@ impl Cluster {
     }
 
     /// Starts a host that is configured with the addresses of `peers`.
-    async fn start_host(&self, id: u64, peers: &[u64]) -> Host<(), Raft> {
+    async fn start_host(&self, id: u64, peers: &[u64]) -> Host<Raft> {
         let peers: BTreeMap<u64, String> =
             peers.iter().chain([&id]).map(|it| (*it, self.addresses[it].clone())).collect();
-        let logs = FileLogConfig::default().segment_bytes(1 << 20);
-        let logs = SharedFileLog::open_with_config(self.directory.path().join(id.to_string()), logs).unwrap();
-        let host =
-            Host::<()>::builder("table", id).storage(logs).transport(Tcp::bind(id, &peers).await.unwrap());
-        let groups = NodeConfig::default().request_deadline(Duration::from_secs(2));
-        host.engine::<Raft>().group_config(groups).start().unwrap()
+        self.setup.host_builder(id).transport(Tcp::bind(id, &peers).await.unwrap()).start().unwrap()
     }
 
     async fn start(&mut self, id: u64, peers: &[u64]) {
@@ -95,7 +71,7 @@ impl Cluster {
 
     async fn wipe(&mut self, id: u64) {
         self.stop(id).await;
-        std::fs::remove_dir_all(self.directory.path().join(id.to_string())).unwrap();
+        std::fs::remove_dir_all(self.setup.directory(id)).unwrap();
     }
 
     fn on(&self, id: u64) -> &Partitions<Table> {
@@ -132,6 +108,11 @@ impl Cluster {
 #[tokio::test]
 async fn empty_disk_at_old_address_returns_with_old_or_new_id() {
     let mut cluster = Cluster::filled().await;
+    let recorded_address =
+        async || cluster.on(2).context().map_replica().status().membership.address(NodeId(1)).is_some();
+    eventually("the address of host 1", recorded_address).await;
+    let taken = cluster.on(2).add_host(5, &cluster.addresses[&1]).await.unwrap_err().to_string();
+    assert!(taken.starts_with("host 1 is at"), "{taken}");
     cluster.wipe(3).await;
     cluster.start(3, &[1, 2]).await;
     cluster.catch_up().await;

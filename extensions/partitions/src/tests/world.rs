@@ -10,7 +10,7 @@ use node::{Host, NodeConfig};
 use quorate::config::MultiPaxosConfig;
 use quorate::{MultiPaxos, Raft};
 use storage_file::SharedFileLog;
-use testkit::hosts::{Boot, BootError, Setup, Simulation};
+use testkit::hosts::{Boot, BootError, Scenario, Setup, Simulation};
 
 use super::actors::{Actor, all_keys};
 use super::files::Files;
@@ -100,6 +100,18 @@ pub(crate) struct World<S: Partition = Table> {
     history: Arc<Mutex<History>>,
 }
 
+impl<S: Partition> Scenario for World<S> {
+    type App = Actor<S>;
+
+    fn simulation(&mut self) -> &mut Simulation<Actor<S>> {
+        &mut self.sim
+    }
+
+    fn poll_interval(&self) -> Duration {
+        SECOND / 2
+    }
+}
+
 impl<S: Partition<Query = Lookup, Answer = Rows>> World<S> {
     /// Creates `hosts` machines, and starts `program` on each.
     pub(crate) fn with_program<F>(
@@ -160,7 +172,7 @@ impl<S: Partition<Query = Lookup, Answer = Rows>> World<S> {
         duration: Duration,
         meanwhile: impl FnMut(&mut Simulation<Actor<S>>),
     ) -> FaultKinds {
-        Nemesis::new(&mut self.sim, self.fault_state.clone()).run(SECOND, duration, meanwhile)
+        Nemesis::new(&mut self.sim, self.fault_state.clone()).inject_faults(SECOND, duration, meanwhile)
     }
 
     /// Stops all faults and clients, and waits until `divergence` describes no difference between
@@ -170,11 +182,7 @@ impl<S: Partition<Query = Lookup, Answer = Rows>> World<S> {
         self.sim.stop_faults();
         // Lets the requests in flight complete.
         self.sim.run_for(3 * SECOND);
-        let deadline = self.sim.now() + TIMEOUT;
-        while divergence(self).is_some() && self.sim.now() < deadline {
-            self.sim.run_for(SECOND / 2);
-        }
-        if let Some(divergence) = divergence(self) {
+        if let Err(divergence) = self.retry_for(TIMEOUT, |world| divergence(world).map_or(Ok(()), Err)) {
             let state = self.state();
             self.history().record_violation(CONVERGES, format!("{divergence}\n{state}"));
         }
@@ -187,7 +195,7 @@ impl<S: Partition<Query = Lookup, Answer = Rows>> World<S> {
             Err(error) => self.history().record_violation(CONVERGES, format!("the last scan fails: {error}")),
         }
         self.history().check_linearizable();
-        self.history().broken.clone()
+        self.history().violations()
     }
 
     /// Describes the maps and replicas of all hosts, for a failure message.
@@ -311,10 +319,10 @@ impl World {
             let assigned: Vec<GroupId> = assigned.map(|(group, _)| group).collect();
             // The map has a log of its own, and a second log after a recovery.
             let (logs, of_map): (Vec<_>, Vec<_>) =
-                actor.logs.groups().into_iter().partition(|it| Map::is_partition_id(*it));
+                actor.host.groups().into_iter().partition(|it| Map::is_partition_id(*it));
             let of_map_max = 1 + usize::from(map.generation() > 0);
             if actor.partitions.map() != map || logs != assigned[1..] || of_map.len() > of_map_max {
-                return Some(format!("host {host} has an old map, or the logs {:?}", actor.logs.groups()));
+                return Some(format!("host {host} has an old map, or the logs {:?}", actor.host.groups()));
             }
             let differs = assigned.into_iter().find(|group| {
                 let status = context

@@ -5,7 +5,7 @@ use super::world::{Backend, simulate};
 use super::{
     blind_writes, clocks, contention, lagging, lock_recovery, memory, scans, scenario, scripted, sweeping,
 };
-use crate::mutation::SEEDED;
+use crate::mutation;
 use crate::tablet::tests as tablet;
 
 /// A bug, the property that it violates, and the first seed to try. Any change to the code may move the failing seed.
@@ -82,9 +82,9 @@ const IN_SCRIPTS: [(&str, fn()); 35] = [
 ];
 
 fn with_bug<T>(bug: &'static str, work: impl FnOnce() -> T) -> T {
-    SEEDED.set(bug);
+    mutation::ON.set(Some(bug));
     let done = work();
-    SEEDED.set("");
+    mutation::ON.set(None);
     done
 }
 

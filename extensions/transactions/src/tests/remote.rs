@@ -3,11 +3,12 @@
 use std::io::Cursor;
 use std::time::Duration;
 
+use ::tests::ClusterSetup;
+use ::tests::skewed_clock::SkewedClock;
 use bytes::Bytes;
 use client::{ClientAccess, ClientListener, Permission, Secret};
-use consensus_api::{Clock, LogTime, Time, Timer};
-use futures::future::{join, join_all};
-use node::{Host, LocalNetwork, SharedMemoryLog, SystemClock};
+use consensus_api::LogTime;
+use futures::future::join_all;
 use quorate::Raft;
 use quorate_partitions::{KeyRange, Partitions, RemoteBuilder, RemoteConfig, RemotePartitions};
 
@@ -22,7 +23,6 @@ const LONG: Duration = Duration::from_secs(200);
 const YEAR_MS: i64 = 365 * 24 * 3_600_000;
 
 struct Member {
-    host: Host<(), Raft>,
     partitions: Partitions<Tablet>,
     table: Table,
     listener: ClientListener,
@@ -39,15 +39,14 @@ fn access() -> ClientAccess {
 
 /// Starts 3 hosts, with ranges that are cut at "m".
 async fn start() -> Vec<Member> {
-    let network = LocalNetwork::new();
+    let setup = ClusterSetup::<Raft>::new("table", 1..=3).for_hosts();
     let config = TableConfig::default().lock_timeout(Duration::from_millis(500)).history_retention(LONG);
     let start = async |id: u64| {
-        let host = Host::<()>::builder("table", id).storage(SharedMemoryLog::new());
-        let host = host.transport(network.transport(id)).engine::<Raft>().start().unwrap();
-        let partitions = Partitions::open(&host).hosts(1..=3).by_range(["m"]).start().unwrap();
+        let partitions =
+            Partitions::open(&setup.start_host(id)).hosts(1..=3).by_range(["m"]).start().unwrap();
         let table = Table::with_config(partitions.clone(), config.clone()).unwrap();
         let listener = table.listen("127.0.0.1:0", access()).await.unwrap();
-        Member { host, partitions, table, listener }
+        Member { partitions, table, listener }
     };
     join_all((1..=3).map(start)).await
 }
@@ -100,28 +99,9 @@ async fn send(client: &RemotePartitions<Tablet>, step: Step) -> Result<Reply, qu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn remote_transactions_across_split_and_kill_commit_once() {
-    let mut members = start().await;
+async fn named_transaction_of_two_remote_tables_commits_once() {
+    let members = start().await;
     let tables = join_all([(); 2].map(|()| connect(&members, Permission::Write))).await;
-    let count = |table: Table| async move {
-        let mut results = Vec::new();
-        for _ in 0..20 {
-            results.push(increment(&table).await.unwrap());
-        }
-        results
-    };
-    let faults = async {
-        while values(&members[1].table).await[0] < Some(5) {}
-        while members[1].partitions.split("t").await.is_err() {}
-        let Member { host, listener, .. } = members.remove(0);
-        drop(listener);
-        host.shutdown().await;
-    };
-    let mut results = join(join_all(tables.iter().cloned().map(count)), faults).await.0.concat();
-    results.sort_unstable();
-    assert_eq!(results, (1..=40).collect::<Vec<_>>());
-    assert_eq!(values(&tables[0]).await, [Some(40); 2]);
-
     let name = tables[0].name("a").to_string().parse().unwrap();
     for (table, result) in tables.iter().zip([7_u64, 8]) {
         assert_eq!(table.transact_as(&name, async |_| Ok::<_, Error>(result)).await, Ok(7));
@@ -183,28 +163,13 @@ async fn limits_of_remote_command_are_replaced_by_host() {
     assert!(send(&reader, Step::Collect("a".into())).await.unwrap_err().to_string().contains("not write"));
 }
 
-/// The system's clock, with a wall clock that is wrong by this many milliseconds.
-struct WrongClock(SystemClock, i64);
-
-impl Clock for WrongClock {
-    fn now(&self) -> Time {
-        self.0.now()
-    }
-
-    fn wall(&self) -> LogTime {
-        LogTime(self.0.wall().0.saturating_add_signed(self.1))
-    }
-
-    fn timer(&self) -> Box<dyn Timer> {
-        self.0.timer()
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn remote_table_with_wrong_clock_commits_at_time_of_hosts() {
     let members = start().await;
     for (expected, error_ms) in [(1, YEAR_MS), (2, -YEAR_MS)] {
-        let client = builder(&members, Permission::Write).clock(WrongClock(SystemClock::new(), error_ms));
+        let clock = SkewedClock::default();
+        clock.set_ahead_ms(error_ms);
+        let client = builder(&members, Permission::Write).clock(clock);
         let table = Table::remote(client.connect().await.unwrap()).unwrap();
         let difference_ms = table.now().wall().0.abs_diff(members[0].table.now().wall().0);
         assert!(u128::from(difference_ms) < LONG.as_millis(), "{difference_ms} ms");

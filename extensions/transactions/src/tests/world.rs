@@ -5,14 +5,14 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use consensus_api::{Engine, NodeId, Queryable};
-use node::NodeConfig;
+use node::{Host, NodeConfig};
 use quorate::{MultiPaxos, Raft};
 use quorate_partitions::Partitions;
 use storage_file::SharedFileLog;
 use storage_file::faulty::FaultPlan;
 use storage_file::simulated::SimulatedDisk;
 use testkit::Random;
-use testkit::hosts::{Boot, BootError, Fault, Process, Setup, Simulation};
+use testkit::hosts::{Boot, BootError, Fault, Process, Scenario as _, Setup, Simulation};
 
 use super::clients::{Client, ClientState, KEYS, key, read_lists, row_key};
 use super::faulty_route::{CommandFault, CommandFaults, FaultyRoute, Mechanism, Phase};
@@ -72,9 +72,6 @@ pub(super) struct Report {
     pub(super) bound_violations: usize,
 }
 
-/// A closure that owns a host of any engine, and returns its number of quiescent groups.
-type CountQuiescent = Arc<dyn Fn() -> usize + Send + Sync>;
-
 /// The program of one simulated host.
 #[derive(Clone)]
 pub(super) struct App {
@@ -83,7 +80,7 @@ pub(super) struct App {
     pub(super) route: Arc<dyn Route>,
     pub(super) faulty_route: FaultyRoute,
     pub(super) partitions: Option<Partitions<Tablet>>,
-    count_quiescent: CountQuiescent,
+    host: Option<Host<(), ()>>,
 }
 
 impl HostProgram for App {
@@ -94,7 +91,7 @@ impl HostProgram for App {
     }
 
     fn quiescent_groups(&self) -> usize {
-        (self.count_quiescent)()
+        self.host.as_ref().map_or(0, |host| host.status().resting)
     }
 
     fn keys() -> Vec<Vec<u8>> {
@@ -115,7 +112,7 @@ pub(super) struct World {
     random: Random,
 }
 
-type Opened = (Arc<dyn Route>, Option<Partitions<Tablet>>, CountQuiescent);
+type Opened = (Arc<dyn Route>, Option<Partitions<Tablet>>, Option<Host<(), ()>>);
 
 async fn open<E: Engine>(
     boot: Boot<SharedFileLog>,
@@ -129,7 +126,7 @@ async fn open<E: Engine>(
     let builder =
         if is_hashed { builder.by_hash(4) } else { builder.by_range(CUTS.map(|cut| key(cut).to_vec())) };
     let partitions = builder.start()?;
-    Ok((Arc::new(Router::new(partitions.clone())), Some(partitions), Arc::new(move || host.status().resting)))
+    Ok((Arc::new(Router::new(partitions.clone())), Some(partitions), Some(host.erased())))
 }
 
 impl Scenario {
@@ -164,6 +161,18 @@ impl Scenario {
     }
 }
 
+impl testkit::hosts::Scenario for World {
+    type App = App;
+
+    fn simulation(&mut self) -> &mut Simulation<App> {
+        &mut self.sim
+    }
+
+    fn poll_interval(&self) -> Duration {
+        self.scenario.time_unit()
+    }
+}
+
 impl World {
     /// Returns a world in which all partitions serve, without clients or command faults.
     pub(super) fn new(scenario: Scenario) -> Self {
@@ -186,8 +195,8 @@ impl World {
             let (model, command_faults, shared_state, fault_state) = shared.clone();
             async move {
                 let process = boot.process.clone();
-                let (route, partitions, count_quiescent): Opened = match scenario.backend {
-                    Backend::Model => (Arc::new(model.route(&process)), None, Arc::new(|| 0)),
+                let (route, partitions, host): Opened = match scenario.backend {
+                    Backend::Model => (Arc::new(model.route(&process)), None, None),
                     Backend::Raft => open::<Raft>(boot, &fault_state, scenario.is_hashed).await?,
                     Backend::MultiPaxos => open::<MultiPaxos>(boot, &fault_state, scenario.is_hashed).await?,
                 };
@@ -207,7 +216,7 @@ impl World {
                     table = faulty_route.remote_table(&table, process.random("remote table").next());
                 }
                 spawn_clients(&table, &process, &shared_state, &fault_state, scenario);
-                Ok(App { table, route, faulty_route, partitions, count_quiescent })
+                Ok(App { table, route, faulty_route, partitions, host })
             }
         });
         let mut world = Self {
@@ -314,7 +323,7 @@ impl World {
             report.bound_violations +=
                 usize::from(scenario.clocks_exceed_bound && maybe_exceed_bound(sim, random));
         };
-        report.fault_kinds = Nemesis::new(&mut self.sim, self.fault_state.clone()).run(
+        report.fault_kinds = Nemesis::new(&mut self.sim, self.fault_state.clone()).inject_faults(
             time_unit * 2,
             time_unit * units,
             meanwhile,
@@ -347,23 +356,20 @@ impl World {
             shared_state.lock().unwrap().history.commits()
         });
         let before = commits(&shared_state);
-        let recovers = (0..RECOVERY_UNITS_MAX).any(|_| {
-            self.sim.run_for(time_unit);
-            commits(&shared_state) >= before + 3
-        });
+        let timeout = time_unit * RECOVERY_UNITS_MAX;
+        let recovers = self.run_until(timeout, |_| commits(&shared_state) >= before + 3);
         require(recovers, Property::Recovers, || "nothing commits after the faults".into())?;
 
         shared_state.lock().unwrap().is_over = true;
         self.sim.run_for(time_unit * 12);
         let mut left = None;
-        let is_clean = (0..RECOVERY_UNITS_MAX / 4).any(|_| {
-            self.sim.run_for(time_unit * 4);
+        let is_clean = self.run_until(timeout, |world| {
             left = split_keys()
                 .into_iter()
-                .map(|key| self.leftovers_at(1, key))
+                .map(|key| world.leftovers_at(1, key))
                 .find(|left| *left != Some(Leftovers::default()));
             let is_idle = |status: &TabletStatus| status.queued + status.held_bytes == 0;
-            left.is_none() && self.command_faults().late.is_empty() && self.statuses().iter().all(is_idle)
+            left.is_none() && world.command_faults().late.is_empty() && world.statuses().iter().all(is_idle)
         });
         let last = self.read(1, 0..KEYS).map_err(|error| Violation(Property::Recovers, error.to_string()))?;
         if self.scenario.clocks_exceed_bound {

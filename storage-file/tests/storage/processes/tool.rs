@@ -9,8 +9,9 @@ use consensus_api::{Generation, Index, LogStorage, Membership, NodeId, Op, Snaps
 use serde_json::Value;
 
 use super::writer::{entries_in, entry, kill, log_config, read_acks, start};
+use crate::files::{copy_directory, flip_byte};
 use crate::groups::host::{Host, mark, vote};
-use crate::harness::{block_on, copy_directory, open_at};
+use crate::harness::{block_on, open_at};
 
 fn run(arguments: &[&str], directory: &Path) -> Output {
     Command::new(env!("CARGO_BIN_EXE_quorate-log")).args(arguments).arg(directory).output().unwrap()
@@ -129,7 +130,7 @@ fn verify_torn_tail_succeeds_with_warning() {
 #[test]
 fn damaged_log_exits_1_and_inaccessible_log_exits_2() {
     let (directory, _) = written_log();
-    flip_a_bit(&directory.path().join("0000000000000002.wal"), 4240);
+    flip_byte(&directory.path().join("0000000000000002.wal"), 4240);
     assert!(refusal(&["verify"], directory.path()).contains("0000000000000002.wal is damaged at byte"));
     let empty = tempfile::tempdir().unwrap();
     assert_eq!(run(&["verify"], empty.path()).status.code(), Some(2));
@@ -139,12 +140,6 @@ fn damaged_log_exits_1_and_inaccessible_log_exits_2() {
     let locked = run(&["inspect"], directory.path());
     assert_eq!(locked.status.code(), Some(2));
     assert!(text(&locked.stderr).contains("in use by another process"));
-}
-
-fn flip_a_bit(path: &Path, at: usize) {
-    let mut bytes = std::fs::read(path).unwrap();
-    bytes[at] ^= 1;
-    std::fs::write(path, bytes).unwrap();
 }
 
 /// Returns the error of a node that starts in `directory`.
@@ -220,7 +215,7 @@ fn verify_missing_identity_fails() {
 #[test]
 fn verify_damaged_identity_fails() {
     let (directory, _) = written_log();
-    flip_a_bit(&directory.path().join("IDENTITY"), 20);
+    flip_byte(&directory.path().join("IDENTITY"), 20);
     assert_rejected_like_start(
         directory.path(),
         "its content is invalid, so the owner of the log is unknown",
@@ -248,7 +243,7 @@ fn verify_unsupported_version_names_the_version() {
 #[test]
 fn inspect_damaged_log_shows_offset_and_cause() {
     let (directory, _) = written_log();
-    flip_a_bit(&directory.path().join("0000000000000002.wal"), 4240);
+    flip_byte(&directory.path().join("0000000000000002.wal"), 4240);
     for arguments in [&["inspect"][..], &["inspect", "--batches"]] {
         let message = refusal(arguments, directory.path());
         assert_eq!(message, format!("quorate-log: {}\n", start_error(directory.path())));
@@ -334,7 +329,7 @@ fn shared_log_is_verified_whole_and_shown_per_group() {
 #[test]
 fn json_flag_formats_errors_as_json() {
     let (directory, _) = written_log();
-    flip_a_bit(&directory.path().join("IDENTITY"), 20);
+    flip_byte(&directory.path().join("IDENTITY"), 20);
     for command in ["verify", "inspect"] {
         let message: Value = serde_json::from_str(&refusal(&[command, "--json"], directory.path())).unwrap();
         assert_eq!(message["error"], start_error(directory.path()));

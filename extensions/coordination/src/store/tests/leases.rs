@@ -1,9 +1,5 @@
 //! Tests of lease expiry, renewal and the lease clock.
 
-use std::time::Duration;
-
-use tokio::time::{sleep, timeout};
-
 use super::*;
 
 fn grant(log: &mut Log, ttl_seconds: u64) -> LeaseId {
@@ -185,10 +181,6 @@ async fn timer_on_node_without_ticker_ends_all_expired_leases() {
     log.apply(Command::MEASURE).unwrap();
     expire_many(&mut log, measure_step);
     let [node] = quorate::local::cluster(|| log.store.clone()).unwrap();
-    let ended = async {
-        while node.read(|store| store.leases().count()).await != Ok(1) {
-            sleep(Duration::from_millis(5)).await;
-        }
-    };
-    timeout(Duration::from_secs(60), ended).await.expect("only the lease of 60 s is left");
+    let is_last_left = async || node.read(|store| store.leases().count()).await == Ok(1);
+    ::tests::wait::eventually("only the lease of 60 s is left", is_last_left).await;
 }

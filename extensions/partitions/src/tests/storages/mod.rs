@@ -176,7 +176,7 @@ fn import_with_power_loss<S: Storage>() -> Violations {
     });
     assert_eq!(imported, rows);
     // The history lacks the imported writes, so the other properties cannot be checked.
-    target.world.history().broken.clone()
+    target.world.history().violations()
 }
 
 #[track_caller]

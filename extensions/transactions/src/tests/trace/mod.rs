@@ -15,7 +15,7 @@ use self::recorder::{Event, Recorder};
 use super::clients::key;
 use super::world::{Backend, CUTS, Scenario, World};
 use super::{more_seeds, scenario};
-use crate::mutation::SEEDED;
+use crate::mutation;
 use crate::protocol::Leftovers;
 
 /// Waits until a tablet has unfinished work at a key other than its first, and splits the tablet at that key.
@@ -27,7 +27,7 @@ fn split_model_at(world: &mut World, keys: fn(Leftovers) -> Vec<Bytes>) {
 
 /// Runs clients under faults, with splits, and returns the events.
 fn record(scenario: Scenario, bug: &'static str) -> Vec<Event> {
-    SEEDED.set(bug);
+    mutation::ON.set(Some(bug));
     Recorder::start(CUTS.map(|cut| Bytes::copy_from_slice(&key(cut))));
     let mut world = World::new(Scenario { is_hashed: false, ..scenario });
     world.start_clients(8);
@@ -44,7 +44,7 @@ fn record(scenario: Scenario, bug: &'static str) -> Vec<Event> {
         world.sim.run_for(scenario.time_unit() * 4);
     }
     world.run_with_faults(if bug.is_empty() { 24 } else { 12 });
-    SEEDED.set("");
+    mutation::ON.set(None);
     Recorder::stop()
 }
 
