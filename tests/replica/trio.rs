@@ -99,6 +99,7 @@ impl<E: Engine> Trio<E> {
         pair.members = vec![member(1, 3, None, Time::ZERO), member(2, 3, None, pair.now)];
         pair.run(20);
         assert_eq!(pair.replica(1).standing().role == Role::Leader, E::CAPABILITIES.leader);
+        assert!(!E::CAPABILITIES.leader || pair.replica(2).standing().leader == Some(NodeId(1)));
         pair
     }
 

@@ -54,7 +54,8 @@ impl Wait {
     pub async fn until<A: Attempt>(self, what: &str, mut attempt: impl AsyncFnMut() -> A) -> A::Value {
         let start = tokio::time::Instant::now();
         loop {
-            match attempt().await.into_result() {
+            let attempted = tokio::time::timeout(self.timeout, attempt()).await;
+            match attempted.map_or_else(|_| Err("no result".to_owned()), A::into_result) {
                 Ok(value) => return value,
                 Err(failure) => self.check_timeout(start.elapsed(), what, &failure),
             }

@@ -12,7 +12,7 @@
 //!     type Response = u64;
 //!
 //!     fn apply(&mut self, _: ApplyContext, add: u64) -> u64 {
-//!         self.0 += add;
+//!         self.0 = self.0.saturating_add(add);
 //!         self.0
 //!     }
 //!

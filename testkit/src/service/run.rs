@@ -105,14 +105,15 @@ fn run_erased(service: ErasedService<'_>, seed: u64) -> Result<Report, Failed> {
         run.check();
     });
     let findings = &run.cluster.history.lock().findings;
-    match result {
-        Ok(digest) => Ok(Report { digest, counts: findings.counts().clone() }),
+    match (result, findings.violations().first()) {
+        (Ok(digest), _) => Ok(Report { digest, counts: findings.counts().clone() }),
         // The message of the simulator's own failures includes the journal.
-        Err(panic) if findings.violations().is_empty() => Err(failed(panic, String::new())),
-        Err(cause) => {
+        (Err(panic), None) => Err(failed(panic, String::new())),
+        // A task may have panicked between the violation and the next check.
+        (Err(_), Some(((), cause))) => {
             let journal = run.simulation.journal();
             let skipped = journal.lines().count().saturating_sub(JOURNAL_LINES_MAX);
-            Err(failed(cause, journal.split_inclusive('\n').skip(skipped).collect()))
+            Err(failed(cause.clone(), journal.split_inclusive('\n').skip(skipped).collect()))
         }
     }
 }

@@ -98,3 +98,20 @@ pub(crate) async fn await_apply_threads(node: &Node<Awaited>, interval: Duration
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn virtual_time_waits_for_snapshot_threads() {
+    let (state, snapshot) = (Awaited::new(), Awaited::new().snapshot());
+    let take: Box<dyn FnOnce() + Send> = Box::new(move || drop(state.snapshot()));
+    for work in [take, Box::new(move || snapshot.write_to(&mut io::sink()).unwrap())] {
+        let ((begins, begun), (wake, woken)) = (channel(), tokio::sync::oneshot::channel());
+        thread::spawn(move || {
+            work();
+            begins.send(()).unwrap();
+            thread::sleep(Duration::from_millis(50));
+            wake.send(()).unwrap();
+        });
+        begun.recv().unwrap();
+        assert!(tokio::time::timeout(tests::virtual_clock::NEVER, woken).await.is_ok());
+    }
+}

@@ -38,8 +38,8 @@ async fn write(to: &Path) {
     fs::write(to.join("session.json"), serde_json::to_vec(&session).unwrap()).unwrap();
 }
 
-/// Checks the data that [`write`] has written.
-async fn check(data: &Path) {
+/// Checks the data that [`write`] has written. `cached_response` is what the service responded to the number 1.
+async fn check(data: &Path, cached_response: impl Payload) {
     let mut site = Site::new(&[1]);
     fs::create_dir_all(site.state_directory(2).join("db-1")).unwrap();
     fs::copy(data.join("jobs.json"), site.state_directory(2).join("db-1/jobs.json")).unwrap();
@@ -51,9 +51,8 @@ async fn check(data: &Path) {
     Commands::push_in_session(&mut body, &op, &Command::Add(1).into_bytes().unwrap()).unwrap();
     let mut retry = Entry::new(EntryKind::Sessions, 1, ProposalId::default(), LogTime::ZERO, body.freeze());
     retry.index = applier.applied().next();
-    let replies = applier.apply_all(&[retry]).unwrap().concat();
-    // The response begins with the length that the list had.
-    assert!(matches!(&replies[..], [Reply::Session(Ok(SessionAnswer::Answered(cached)))] if cached[0] == 2));
+    let cached = Reply::Session(Ok(SessionAnswer::Answered(cached_response.into_bytes().unwrap())));
+    assert_eq!(applier.apply_all(&[retry]).unwrap(), [[cached]]);
     assert_eq!(applier.machine().jobs().numbers, [0, 1, 2]);
 
     site.setup.name = "new";
@@ -74,7 +73,7 @@ fn data_of_every_format_opens() {
         let current =
             std::env::var_os("QUORATE_WRITE_DATA").map_or(temporary.path().to_owned(), PathBuf::from);
         write(&current).await;
-        check(&current).await;
-        check(&tests::root().join("tests/cluster/services/data/2098d7d")).await;
+        check(&current, (2_usize, "x".to_owned())).await;
+        check(&tests::root().join("tests/cluster/services/data/2098d7d"), 2_usize).await;
     });
 }
