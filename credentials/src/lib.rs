@@ -35,6 +35,7 @@ mod log_throttle;
 pub mod pem;
 mod printable;
 mod refusal_log;
+mod reload_failures;
 mod resolver;
 pub mod saved;
 mod secret;
@@ -53,6 +54,8 @@ pub use incoming::{Incoming, IncomingSender};
 pub use log_throttle::LogThrottle;
 pub use printable::printable;
 pub use refusal_log::RefusalLog;
+#[doc(hidden)]
+pub use reload_failures::ReloadFailures;
 pub use resolver::{Resolver, SystemResolver};
 pub use secret::{Key, PROOF_BYTES, Secret, Side};
 pub use socket::{Reader, Socket, Writer};

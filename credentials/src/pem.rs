@@ -128,11 +128,15 @@ fn is_pkcs_12(bytes: &[u8]) -> bool {
     rest.get(length_bytes..).is_some_and(|content| content.starts_with(&[2, 1, 3]))
 }
 
-/// Returns all PEM sections, ignoring the text around them.
+/// Returns all PEM sections, ignoring the text around them. A section is commented out if `#` precedes its `BEGIN` in the same line.
 fn sections(text: &str) -> Result<Vec<Section<'_>>, String> {
     let mut sections = Vec::new();
     let mut rest = text;
-    while let Some((_, after_begin)) = rest.split_once(BEGIN) {
+    while let Some((before, after_begin)) = rest.split_once(BEGIN) {
+        if last_line(before).contains('#') {
+            rest = after_begin;
+            continue;
+        }
         let Some((label, inner)) = after_begin.split_once(DASHES) else {
             return Err("the line that begins with -----BEGIN is not whole; copy the file again".to_owned());
         };
@@ -144,6 +148,12 @@ fn sections(text: &str) -> Result<Vec<Section<'_>>, String> {
         rest = tail;
     }
     Ok(sections)
+}
+
+/// Returns the text after the last line break, which may be escaped as in JSON.
+fn last_line(text: &str) -> &str {
+    let line = text.rsplit(['\n', '\r']).next().unwrap_or_default();
+    line.rsplit("\\n").next().unwrap_or_default()
 }
 
 impl Section<'_> {
@@ -182,6 +192,24 @@ mod tests {
             format!("{{\"file\": \"{}\"}}", pem.replace('\n', "\\n")),
             format!("Bag Attributes\n    friendlyName: a\n{pem}"),
         ]
+    }
+
+    #[test]
+    fn certificate_that_is_commented_out_is_ignored() {
+        let ([(excluded, _), _], [(kept, kept_der), _]) = (generate(), generate());
+        for commented in [
+            format!("#{excluded}"),
+            excluded.replace("-----BEGIN", "# -----BEGIN").replace("-----END", "# -----END"),
+            excluded.lines().fold(String::new(), |text, line| format!("{text}  ## {line}\r\n")),
+        ] {
+            for text in [format!("{commented}# the current one\n{kept}"), format!("{kept}{commented}")] {
+                assert_eq!(
+                    certificates(text.as_bytes(), "it").unwrap(),
+                    [CertificateDer::from(kept_der.clone())]
+                );
+            }
+            assert!(certificates(commented.as_bytes(), "it").is_err());
+        }
     }
 
     #[test]

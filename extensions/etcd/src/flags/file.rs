@@ -1,5 +1,8 @@
 //! Reads etcd's configuration file. Its keys are the names in [`TABLE`](super::table::TABLE), so a new flag needs no code here.
 
+use std::collections::BTreeSet;
+use std::slice;
+
 use yaml_rust2::{Yaml, YamlLoader};
 
 use super::table::{self, Entry};
@@ -104,6 +107,9 @@ fn section_of(flag: &str) -> Option<(&'static str, &'static str)> {
 }
 
 /// Returns the pairs of a mapping. As in etcd, the case of keys does not matter.
+///
+/// The merge key `<<` adds the pairs of another mapping, or of a list of mappings. The mapping's own keys take precedence, and then the
+/// earlier mappings of the list.
 fn pairs<'a>(mapping: &'a Yaml, place: &str) -> Result<Vec<(String, &'a Yaml)>, String> {
     let pairs = match mapping {
         Yaml::Null => Some(Vec::new()),
@@ -112,7 +118,17 @@ fn pairs<'a>(mapping: &'a Yaml, place: &str) -> Result<Vec<(String, &'a Yaml)>, 
         }
         _ => None,
     };
-    pairs.ok_or_else(|| format!("{place} is not a mapping; write lines such as `key: value`"))
+    let all = pairs.ok_or_else(|| format!("{place} is not a mapping; write lines such as `key: value`"))?;
+    let (merges, mut own): (Vec<_>, Vec<_>) = all.into_iter().partition(|(key, _)| key == "<<");
+    for (_, merged) in merges {
+        for mapping in merged.as_vec().map_or(slice::from_ref(merged), Vec::as_slice) {
+            let mut added = self::pairs(mapping, &format!("<< of {place}"))?;
+            let known: BTreeSet<&String> = own.iter().map(|(key, _)| key).collect();
+            added.retain(|(key, _)| !known.contains(key));
+            own.append(&mut added);
+        }
+    }
+    Ok(own)
 }
 
 fn scalar(value: &Yaml) -> Option<String> {

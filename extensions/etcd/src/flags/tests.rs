@@ -268,6 +268,23 @@ fn from_yaml(text: &str) -> Result<Flags, String> {
 }
 
 #[test]
+fn config_file_merge_key_adds_keys_that_mapping_lacks() {
+    let flags = from_yaml(
+        "<<: [{name: first}, {name: second, data-dir: merged}]
+peer-transport-security: &trust
+  client-cert-auth: true
+  cert-file: peer.crt
+client-transport-security:
+  <<: *trust
+  cert-file: server.crt",
+    )
+    .unwrap();
+    let values = ["name", "data-dir", "client-cert-auth", "cert-file"].map(|flag| flags.value(flag));
+    assert_eq!((values, &flags.warnings[..]), (["first", "merged", "true", "server.crt"], &[][..]));
+    assert!(from_yaml("<<: text").is_err_and(|error| error.contains("<< of f is not a mapping")));
+}
+
+#[test]
 fn config_file_replaces_flags_and_variables() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "\u{feff}name: filed\r\n").unwrap();

@@ -3,9 +3,10 @@
 mod accepting;
 mod dialer;
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use credentials::LogThrottle;
+use credentials::ReloadFailures;
 use futures::StreamExt;
 use futures::stream::{select_all, unfold};
 use quorate::config::TcpConfig;
@@ -22,8 +23,6 @@ pub use dialer::PeerDialer;
 
 /// Interval at which the peer certificates and the peer secret are reloaded, so that rotations take effect.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
-/// Maximum number of different reload errors that are logged in an hour.
-const RELOAD_ERRORS_MAX: usize = 16;
 /// Room in a frame beyond the largest command.
 const FRAME_OVERHEAD_BYTES: usize = 1 << 20;
 
@@ -137,35 +136,27 @@ fn load_secret(settings: &Settings, exposed: &[&Port]) -> Result<Option<Secret>,
 }
 
 impl PeerCredentials {
-    /// Spawns a task that reloads the credentials periodically, and reports the certificates to the health checks of `node`.
+    /// Spawns a task that reloads the credentials periodically, and reports the certificates and failed reloads to the health checks of `node`.
     pub fn keep_current(self, node: &Node<State>) {
-        let check = self
-            .outer_tls
-            .clone()
-            .map(|tls| node.add_health_check(move |findings| tls.check_health(findings)));
+        let failures = Arc::new(ReloadFailures::default());
+        let (tls, reported) = (self.outer_tls.clone(), failures.clone());
+        let check = node.add_health_check(move |findings| {
+            tls.iter().for_each(|tls| tls.check_health(findings));
+            reported.check_health(findings);
+        });
         tokio::spawn(node.supervise("the reloading of credentials", async move {
             let _check = check;
-            self.reload_periodically().await;
+            self.reload_periodically(&failures).await;
         }));
     }
 
-    async fn reload_periodically(&self) {
-        let mut errors = LogThrottle::new(RELOAD_ERRORS_MAX);
+    async fn reload_periodically(&self, failures: &ReloadFailures) {
         loop {
             sleep(RELOAD_INTERVAL).await;
-            for (what, outcome) in [
-                ("certificates", self.built_in_tls.as_ref().map(Tls::reload)),
-                ("certificates", self.outer_tls.as_ref().map(PeerTls::reload)),
-                ("secrets", self.secret.as_ref().map(Secret::reload)),
-            ] {
-                if let Some(Err(error)) = outcome
-                    && errors.may_log(error.to_string()).is_some()
-                {
-                    tracing::warn!(
-                        "the {what} for members were not reloaded, so the previous {what} are used: {error}"
-                    );
-                }
-            }
+            let (certificates, secrets) = ("the certificates for members", "the secrets for members");
+            self.built_in_tls.iter().for_each(|tls| failures.record(certificates, tls.reload()));
+            self.outer_tls.iter().for_each(|tls| failures.record(certificates, tls.reload()));
+            self.secret.iter().for_each(|secret| failures.record(secrets, secret.reload()));
         }
     }
 }

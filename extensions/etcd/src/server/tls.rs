@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use consensus_api::health::Findings;
 use credentials::tls::{Certificate, CertificateAudit, CertificateUsage, Source, common_name, read};
-use credentials::{ByteStream, LogThrottle, RefusalLog};
+use credentials::{ByteStream, RefusalLog, ReloadFailures};
 use quorate::transport::TransportError;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
@@ -23,8 +23,6 @@ use verifier::Verifier;
 const HANDSHAKE: u8 = 0x16;
 /// The ALPN protocols. gRPC needs `h2`.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
-/// Maximum number of different reload errors that are logged in an hour.
-const RELOAD_ERRORS_MAX: usize = 16;
 
 /// TLS for a client port. The files are read again for each connection, so that renewed certificates take effect immediately.
 /// A certificate that has expired or is not valid yet does not replace the certificate in use.
@@ -40,7 +38,7 @@ struct Shared {
     config: TlsConfig,
     /// The result of the last successful read of the files.
     loaded: Mutex<Loaded>,
-    reload_errors: Mutex<LogThrottle<String>>,
+    reload_failures: ReloadFailures,
     refusals: RefusalLog,
 }
 
@@ -75,7 +73,7 @@ impl Tls {
         let shared = Shared {
             config,
             loaded: Mutex::new(loaded),
-            reload_errors: Mutex::new(LogThrottle::new(RELOAD_ERRORS_MAX)),
+            reload_failures: ReloadFailures::default(),
             refusals: RefusalLog::new("the client port"),
         };
         Ok(Self { shared: Arc::new(shared), names_users: false, is_optional: false })
@@ -111,21 +109,17 @@ impl Tls {
 
     /// Reads the files again. Files that are being replaced may not match briefly. The previous configuration then stays in use.
     pub(crate) fn reload(&self) {
-        let Shared { config, loaded, reload_errors, .. } = &*self.shared;
+        let Shared { config, loaded, reload_failures, .. } = &*self.shared;
         // If the authority has signed the certificate in use, then clients probably trust only that authority.
         let requires_issuer = lock(loaded).is_signed_by_authority;
-        match Loaded::read(config, requires_issuer).and_then(|next| next.audit.check().map(|()| next)) {
-            Ok(next) => *lock(loaded) = next,
-            Err(error) if lock(reload_errors).may_log(error.to_string()).is_some() => tracing::warn!(
-                "the certificates for clients were not reloaded, so the previous certificates are used: {error}"
-            ),
-            Err(_) => {}
-        }
+        let next = Loaded::read(config, requires_issuer).and_then(|next| next.audit.check().map(|()| next));
+        reload_failures.record("the certificates for clients", next.map(|next| *lock(loaded) = next));
     }
 
-    /// Adds the certificates in use to a health check.
+    /// Adds the certificates in use, and a failed reload, to a health check.
     pub(crate) fn check_health(&self, findings: &mut Findings) {
         lock(&self.shared.loaded).audit.report(findings);
+        self.shared.reload_failures.check_health(findings);
     }
 }
 
@@ -180,4 +174,32 @@ fn read_certificate(
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     // A panic cannot leave a value half-changed, so poisoning is ignored.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use ::tests::authority::Authority;
+
+    use super::*;
+
+    #[test]
+    fn failed_reload_is_health_problem_until_files_are_corrected() {
+        let (directory, authority) = (tempfile::tempdir().unwrap(), Authority::named("clients"));
+        let paths = ["certificate", "key", "authority"].map(|name| directory.path().join(name));
+        let [certificate, key] = authority.issue(&["localhost"]);
+        paths
+            .iter()
+            .zip([certificate, key, authority.pem()])
+            .for_each(|(path, pem)| fs::write(path, pem).unwrap());
+        let tls = Tls::from_files(&paths[0], &paths[1], Some(paths[2].clone())).unwrap();
+        for (prefix, problems) in [("# ", 1), ("", 0)] {
+            fs::write(&paths[2], [prefix.as_bytes(), &authority.pem()].concat()).unwrap();
+            tls.reload();
+            let mut findings = Findings::default();
+            tls.check_health(&mut findings);
+            assert_eq!(findings.conditions.len(), problems, "{findings:?}");
+        }
+    }
 }
