@@ -18,7 +18,7 @@ impl StateMachine for Counter {
     type Response = u64;
 
     fn apply(&mut self, _at: ApplyContext, add: u64) -> u64 {
-        self.0 += add;
+        self.0 = self.0.saturating_add(add);
         self.0
     }
 

@@ -125,7 +125,7 @@ impl StateMachine for Counter {
     type Command = u64;
     type Response = ();
     fn apply(&mut self, _at: ApplyContext, add: u64) {
-        self.0 += add;
+        self.0 = self.0.saturating_add(add);
     }
     snapshot_with_serde!(nonblocking);
 }

@@ -13,7 +13,7 @@
 //!     type Response = u64;
 //!
 //!     fn apply(&mut self, _at: ApplyContext, add: u64) -> u64 {
-//!         self.0 += add;
+//!         self.0 = self.0.saturating_add(add);
 //!         self.0
 //!     }
 //!
@@ -67,7 +67,7 @@
 //! #     type Command = u64;
 //! #     type Response = u64;
 //! #     fn apply(&mut self, _at: ApplyContext, add: u64) -> u64 {
-//! #         self.0 += add;
+//! #         self.0 = self.0.saturating_add(add);
 //! #         self.0
 //! #     }
 //! #     snapshot_with_serde!(nonblocking);

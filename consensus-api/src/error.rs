@@ -156,7 +156,7 @@ pub enum Error {
     StorageFull,
     /// The node has stopped, or a client reached no member; [`is_unreachable`](Self::is_unreachable) distinguishes the cases. **The request
     /// had no effect.** Restart the node, or check the client's addresses.
-    #[error("{}{cause}; it did not happen", if self.is_unreachable() { "" } else { "the node has stopped: " })]
+    #[error("{}", why_stopped(cause, self.is_unreachable()))]
     Stopped {
         /// The reason why the node stopped, or why no member was reached.
         cause: Arc<str>,
@@ -171,6 +171,16 @@ pub enum Error {
         /// The time that the request waited.
         waited: Duration,
     },
+}
+
+/// Returns the message of an [`Error::Stopped`]. A program also prints that message when its node ends, and the cause may then be a
+/// committed command. So the message of a stopped node does not say that something did not happen.
+fn why_stopped(cause: &str, is_unreachable: bool) -> String {
+    if is_unreachable {
+        format!("{cause}; it did not happen")
+    } else {
+        format!("the node has stopped: {cause}; the requests that it refuses have no effect")
+    }
 }
 
 /// The prefix of the cause of an [`Error::Stopped`] when no member was reached.

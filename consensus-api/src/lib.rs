@@ -138,7 +138,7 @@ pub use engine_support::transfer_request::TransferRequest;
 pub use engine_support::window::{InFlight, Window};
 pub use error::{Error, StartError, StorageError};
 pub use log::batch::{Batch, HARD_STATE_BYTES_MAX, Op, SnapshotMark, WriteSeq};
-pub use log::change_position::{ChangePosition, ParsePositionError};
+pub use log::change_position::{ChangeCursor, ChangePosition, ParsePositionError};
 pub use log::entry::{Commands, Entry, EntryKind, ProposalId};
 pub use log::session::{SessionId, SessionOp};
 pub use log::summary::{LogSummary, Run};
@@ -146,6 +146,8 @@ pub use membership::{Membership, MembershipError};
 pub use options::OptionError;
 #[doc(hidden)]
 pub use options::{Amount, check_amount};
+#[doc(hidden)]
+pub use primitives::identity::Lineage;
 pub use primitives::identity::{
     ClusterId, ClusterName, EngineName, GroupId, Identity, Incarnation, NodeId, StoreId,
 };

@@ -169,6 +169,7 @@ tests::on_every_engine! { tests::mount:
         damaged_files_of_idle_groups_are_replaced,
         damaged_checkpoint_at_start_is_replaced_from_database,
         damaged_checkpoint_without_database_comes_from_peer,
+        quarantined_node_with_database_rejoins needs MembershipChange,
         node_with_damaged_log_and_snapshot_rejoins needs MembershipChange,
     }
     snapshot_transfer {
@@ -192,6 +193,7 @@ tests::on_every_engine! { tests::mount:
     }
     encodings {
         value_with_lossy_encoding_is_refused_on_every_path,
+        timer_with_refused_command_only_warns,
         unrestorable_state_is_reported_until_snapshot_succeeds,
     }
     machines {
@@ -216,6 +218,9 @@ tests::on_every_engine! { tests::mount:
     disk_recovery {
         backup_restores_data_and_sessions,
         unsafe_recovery_from_copy_of_database_keeps_data,
+        installed_copy_gets_version_of_its_content,
+        unsafe_recovery_keeps_entries_that_only_database_has,
+        database_lost_or_older_than_checkpoint_comes_from_peer,
         service_in_memory_moves_to_disk_by_import,
         database_lost_or_foreign_is_refused_with_remedy,
     }
@@ -226,9 +231,11 @@ tests::on_every_engine! { tests::mount:
         host_groups_on_disk_send_database_and_fire_timers,
         timer_wakes_quiescent_group needs Leader,
         members_and_labels_reach_all_replicas_alike,
+        unsafe_recovery_replays_same_members needs MembershipChange,
         new_member_replaying_log_gets_same_members needs MembershipChange,
         changes_omit_retries_and_resume_on_any_member,
         changes_at_compacted_position_fail_with_first_position,
+        changes_at_cursor_from_before_restore_are_refused,
         changes_from_start_follow_the_initial_state,
         outbox_with_slow_receiver_acknowledges_before_batch_ends,
         outbox_across_failures_delivers_in_order_with_tokens,

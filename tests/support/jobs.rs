@@ -165,6 +165,8 @@ pub struct Probe {
     pub commits: AtomicUsize,
     pub commands: AtomicUsize,
     pub exports: AtomicUsize,
+    /// The version of each batch, in order and without repetitions.
+    pub batch_versions: Mutex<Vec<u32>>,
     /// While set, each command waits.
     pub blocks: AtomicBool,
     /// Set once a command waits.
@@ -263,6 +265,10 @@ impl<const WANTS_MEMBERS: bool> DiskStateMachine for DiskJobs<WANTS_MEMBERS> {
     type Response = Response;
 
     fn apply(&self, batch: ApplyBatch<'_, Self>) -> Result<(), DiskError> {
+        let mut versions = self.probe.batch_versions.lock().unwrap_or_else(PoisonError::into_inner);
+        versions.push(batch.version());
+        versions.dedup();
+        drop(versions);
         let mut jobs = self.jobs();
         let records = batch.apply(|at, command| {
             while self.probe.blocks.load(SeqCst) {

@@ -1,4 +1,4 @@
-//! [`ChangePosition`]: the position of a command in the log.
+//! [`ChangePosition`]: the position of a command in the log, and [`ChangeCursor`], which adds the cluster of that log.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,7 +6,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::{ApplyContext, Index};
+use crate::{ApplyContext, ClusterId, Index};
 
 /// The position of a command in the log, at which a change stream can start. It is the same on all members.
 ///
@@ -50,9 +50,11 @@ impl fmt::Display for ChangePosition {
     }
 }
 
-/// The error for text that is not a [`ChangePosition`].
+/// The error for text that is not a [`ChangePosition`] or a [`ChangeCursor`].
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
-#[error("invalid position {0:?}: use an index and an offset, such as 17.2")]
+#[error(
+    "invalid position {0:?}: use an index and an offset, such as 17.2; a cursor continues with @ and the 32 digits of the cluster ID"
+)]
 pub struct ParsePositionError(String);
 
 impl FromStr for ChangePosition {
@@ -63,6 +65,36 @@ impl FromStr for ChangePosition {
             Some(Self { index: Index(index.parse().ok()?), offset: offset.parse().ok()? })
         };
         text.trim().split_once('.').and_then(parse).ok_or_else(|| ParsePositionError(text.to_owned()))
+    }
+}
+
+/// A position together with its cluster, for a consumer that stores the position outside the cluster. A restored or recovered cluster
+/// uses the positions after its backup again, but has another ID.
+///
+/// The text form is `index.offset@cluster`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct ChangeCursor {
+    /// The ID of the cluster that the position comes from.
+    pub cluster: ClusterId,
+    /// The position.
+    pub position: ChangePosition,
+}
+
+impl fmt::Display for ChangeCursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}@{}", self.position, self.cluster)
+    }
+}
+
+impl FromStr for ChangeCursor {
+    type Err = ParsePositionError;
+
+    fn from_str(text: &str) -> Result<Self, ParsePositionError> {
+        let parse = |(position, digits): (&str, &str)| {
+            let id = u128::from_str_radix(digits, 16).ok().filter(|_| digits.len() == 32)?;
+            Some(Self { cluster: ClusterId(id.to_be_bytes()), position: position.parse().ok()? })
+        };
+        text.trim().split_once('@').and_then(parse).ok_or_else(|| ParsePositionError(text.to_owned()))
     }
 }
 
@@ -78,6 +110,14 @@ mod tests {
             let position = ChangePosition { index: Index(index), offset };
             prop_assert_eq!(format!("{position}\n").parse(), Ok(position));
             prop_assert!(position.next() > position || index == u64::MAX);
+        }
+
+        #[test]
+        fn cursor_as_text_parses_unless_cut_short(index: u64, offset: u32, id: [u8; 16], cut in 1..34_usize) {
+            let cursor = ChangeCursor { cluster: ClusterId(id), position: ChangePosition { index: Index(index), offset } };
+            let text = cursor.to_string();
+            prop_assert_eq!(format!(" {}\r\n", text.to_uppercase()).parse(), Ok(cursor));
+            prop_assert!(text[..text.len() - cut].parse::<ChangeCursor>().is_err());
         }
     }
 

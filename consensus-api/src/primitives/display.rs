@@ -3,8 +3,8 @@
 use std::fmt::{Debug, Display, Formatter, Result};
 
 use crate::{
-    ClusterId, ClusterName, EngineName, Generation, GroupId, Incarnation, Index, LogTime, NodeId, StoreId,
-    Time,
+    ClusterId, ClusterName, EngineName, Generation, GroupId, Incarnation, Index, Lineage, LogTime, NodeId,
+    StoreId, Time,
 };
 
 macro_rules! formats {
@@ -27,6 +27,7 @@ formats! {
     Debug ClusterName(name) "{:?}" name.as_str();
     Display ClusterId(id) "{:032x}" u128::from_be_bytes(id.0);
     Debug ClusterId(id) "cluster-{}" id;
+    Display Lineage(lineage) "{:016x}" u64::from_be_bytes(lineage.0);
     Display EngineName(name) "{}" name.0;
     Debug EngineName(name) "{}" name.0;
     Display StoreId(store) "{:032x}" store.0;

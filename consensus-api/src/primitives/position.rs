@@ -78,6 +78,7 @@ impl Generation {
 /// The log position and time of a command, passed to [`StateMachine::apply`](crate::StateMachine::apply).
 ///
 /// The context is equal on every replica, and is a state machine's only input besides the command. Derive timestamps and unique IDs from it.
+/// An ID needs all three fields, because a restored cluster uses the positions after its backup again.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ApplyContext {
     /// The index of the entry that holds the command.

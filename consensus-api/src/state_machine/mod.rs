@@ -59,7 +59,7 @@ use crate::{ApplyContext, ClusterId, Index, LogTime, Member, Payload};
 ///     type Response = u64;
 ///
 ///     fn apply(&mut self, _at: ApplyContext, add: u64) -> u64 {
-///         self.0 += add;
+///         self.0 = self.0.saturating_add(add);
 ///         self.0
 ///     }
 ///

@@ -36,6 +36,11 @@ impl<'a> Batch<'a> {
         Ok(batch)
     }
 
+    /// Selects the rules of the version that all members have agreed on.
+    pub(crate) fn set_version(&self, version: u32) -> rusqlite::Result<()> {
+        self.writer.set_version(version)
+    }
+
     /// Prepares SQL of the service. A later command can undo its changes, so write with it only after the last command.
     pub(crate) fn prepare_cached(&self, sql: &str) -> rusqlite::Result<CachedStatement<'_>> {
         self.writer.prepare_cached(sql)

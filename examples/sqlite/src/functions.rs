@@ -29,13 +29,15 @@ const DATE_FUNCTIONS: [(&str, i32, &str, Range<usize>); 10] = [
     ("current_timestamp", 0, "datetime", 0..1),
 ];
 
-/// Replaces the functions of `connection`. `now` holds the log time of the current command.
+/// Replaces the functions of `connection`. `now` holds the log time of the current command. Returns the replaced names.
 ///
 /// The replacements lack the flag `SQLITE_DETERMINISTIC`. So SQLite refuses them in indexes, where `now` would corrupt the index.
-pub(crate) fn replace(connection: &Connection, now: &Arc<AtomicU64>) -> Result<()> {
+pub(crate) fn replace(connection: &Connection, now: &Arc<AtomicU64>) -> Result<Vec<String>> {
     let flags = FunctionFlags::SQLITE_UTF8;
     let refused: Vec<(String, i32)> =
         connection.prepare(NOT_DETERMINISTIC)?.query_map([], |row| row.try_into())?.collect::<Result<_>>()?;
+    let names = refused.iter().map(|(name, _)| &**name).chain(DATE_FUNCTIONS.map(|(name, ..)| name));
+    let names = names.map(str::to_owned).collect();
     for (name, arguments) in refused {
         let message = format!("{name}() may differ between replicas; pass a parameter, or use RETURNING");
         let refuse =
@@ -57,7 +59,7 @@ pub(crate) fn replace(connection: &Connection, now: &Arc<AtomicU64>) -> Result<(
             })
         })?;
     }
-    Ok(())
+    Ok(names)
 }
 
 /// Calls the built-in `function` with the arguments of `call`, and with `now_ms` in place of the current time.

@@ -3,8 +3,8 @@
 
 use std::fmt;
 use std::ops::Deref;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 
 use quorate::disk::DiskError;
 use quorate::machine::LogTime;
@@ -15,6 +15,8 @@ use rusqlite::{Connection, Error, ErrorCode, OptionalExtension, StatementStatus,
 
 use crate::{Rows, SqlError, Statement, functions};
 
+/// The version from which changes of the schema have stricter rules. Members that run an earlier version would accept those changes.
+pub(crate) const STRICT_SCHEMAS_VERSION: u32 = 1;
 /// Maximum number of statements in a transaction or a query.
 const STATEMENTS_MAX: usize = 1024;
 /// Maximum number of semicolons in a statement. rusqlite recurses once for each further statement in a text.
@@ -55,6 +57,10 @@ pub(crate) enum StatementError {
 #[derive(Default)]
 struct State {
     is_writer: bool,
+    /// The functions that the writer has replaced.
+    replaced: OnceLock<Vec<String>>,
+    /// Whether the members have agreed on [`STRICT_SCHEMAS_VERSION`].
+    is_strict: AtomicBool,
     /// Whether the current statement comes from a client.
     is_client: AtomicBool,
     /// Whether the current statement changes the schema or the planner's statistics.
@@ -92,7 +98,8 @@ impl Guarded {
     /// Guards the connection that writes. Fails if the existing database cannot be replicated.
     pub(crate) fn writer(connection: Connection, steps_max: i32) -> Result<Self, DiskError> {
         let mut writer = Self::new(connection, steps_max, true)?;
-        functions::replace(&writer.connection, &writer.now)?;
+        let replaced = functions::replace(&writer.connection, &writer.now)?;
+        writer.state.replaced.get_or_init(|| replaced);
         let state = writer.state.clone();
         writer.connection.update_hook(Some(move |_: Action, _: &str, _: &str, rowid: i64| {
             if rowid == i64::MAX {
@@ -117,6 +124,17 @@ impl Guarded {
         connection.authorizer(Some(move |context: AuthContext<'_>| of_authorizer.authorize(&context)))?;
         connection.progress_handler(steps_max, Some(move || of_progress.is_client.load(Relaxed)))?;
         Ok(Self { connection, state, now: Arc::default(), steps_max })
+    }
+
+    /// Selects the rules of `version`.
+    pub(crate) fn set_version(&self, version: u32) -> rusqlite::Result<()> {
+        let is_strict = version >= STRICT_SCHEMAS_VERSION;
+        if self.state.is_strict.swap(is_strict, Relaxed) != is_strict {
+            // SQLite would read a quoted name that is no column as a text. A later column of that name then corrupts an index.
+            self.set_db_config(DbConfig::SQLITE_DBCONFIG_DQS_DDL, !is_strict)?;
+            self.flush_prepared_statement_cache();
+        }
+        Ok(())
     }
 
     /// Sets the time that the date functions use for `now`.
@@ -284,6 +302,13 @@ impl State {
         // `DROP TABLE` can fire a client's trigger through a foreign key.
         let is_generated = self.is_generated.load(Relaxed) && context.accessor.is_none();
         let is_allowed = match context.action {
+            // Generated SQL calls the built-in functions instead of their replacements.
+            A::Function { function_name } if is_generated && self.is_strict.load(Relaxed) => !self
+                .replaced
+                .get()
+                .into_iter()
+                .flatten()
+                .any(|name| name.eq_ignore_ascii_case(function_name)),
             A::Select | A::Recursive | A::Function { .. } => true,
             A::Read { table_name, .. } | A::Update { table_name, .. } | A::Delete { table_name }
                 if is_generated && table_name.starts_with("sqlite_") =>

@@ -58,19 +58,24 @@ pub(crate) fn feed(node: Node<OnDisk<Sqlite>>) -> Router {
     Router::new().route("/changes/{from}", get(page)).with_state(node)
 }
 
-/// Responds with the committed transactions at `from` or later, and with the position of the next page.
+/// Responds with the committed transactions at `from` or later, and with the position and the cursor of the next page. `from` is a
+/// position or a cursor.
 async fn page(
     State(node): State<Node<OnDisk<Sqlite>>>,
     Path(from): Path<String>,
 ) -> Result<Json<Value>, (StatusCode, String)> {
-    let from: ChangePosition = from.parse().map_err(with_status(StatusCode::BAD_REQUEST))?;
-    let (mut changes, mut deadline) = (node.changes(from), Instant::now() + TIMEOUT);
+    let changes = from.parse().map(|cursor| node.resume_changes(cursor));
+    let changes = changes.or_else(|_| from.parse().map(|position| node.changes(position)));
+    let (mut changes, mut deadline) =
+        (changes.map_err(with_status(StatusCode::BAD_REQUEST))?, Instant::now() + TIMEOUT);
     let (mut page, mut bytes) = (Vec::new(), 0);
     while bytes < PAGE_BYTES_MAX
         && let Ok(change) = timeout_at(deadline, changes.next()).await
     {
         let change = change.map_err(|error| match error {
-            ChangeError::Compacted { .. } => with_status(StatusCode::GONE)(error),
+            ChangeError::Compacted { .. } | ChangeError::OtherCluster { .. } => {
+                with_status(StatusCode::GONE)(error)
+            }
             _ => with_status(StatusCode::SERVICE_UNAVAILABLE)(error),
         })?;
         let statements = match change.command {
@@ -86,7 +91,8 @@ async fn page(
     let level = ReadLevel::AtLeast(page.last().map_or_else(Default::default, |(position, _)| position.index));
     let committed = node.read_at(level, |database| without_rejected(database, page)).await;
     let committed = committed.map_err(with_status(StatusCode::SERVICE_UNAVAILABLE))??;
-    Ok(Json(json!({ "changes": committed, "next": changes.position().to_string() })))
+    let (next, cursor) = (changes.position().to_string(), changes.cursor().map(|cursor| cursor.to_string()));
+    Ok(Json(json!({ "changes": committed, "next": next, "cursor": cursor })))
 }
 
 fn without_rejected(

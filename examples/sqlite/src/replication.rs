@@ -6,6 +6,7 @@ use quorate::outbox::Outbox;
 use rusqlite::OptionalExtension;
 
 use crate::database::copy;
+use crate::guard::STRICT_SCHEMAS_VERSION;
 use crate::{Command, Outcome, Sqlite, Statement};
 
 impl DiskStateMachine for Sqlite {
@@ -14,6 +15,7 @@ impl DiskStateMachine for Sqlite {
 
     fn apply(&self, commands: ApplyBatch<'_, Self>) -> Result<(), DiskError> {
         let mut batch = self.begin()?;
+        batch.set_version(commands.version())?;
         for record in commands.apply(|at, command| command.apply(&mut batch, at))? {
             batch.prepare_cached("REPLACE INTO quorate_records VALUES (?, ?)")?.execute(record)?;
         }
@@ -44,6 +46,10 @@ impl DiskStateMachine for Sqlite {
 
     fn next_timer(&self) -> Result<Option<(LogTime, Command)>, DiskError> {
         self.earliest_timer()
+    }
+
+    fn machine_version(&self) -> u32 {
+        STRICT_SCHEMAS_VERSION
     }
 
     fn members_changed(members: &[Member]) -> Option<Command> {

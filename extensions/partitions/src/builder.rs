@@ -207,9 +207,9 @@ fn start_map<D: 'static, E: Choice + 'static>(
     host: Host<D, E>,
     configure: Configure<MapMachine, D, E>,
 ) -> StartMap {
-    Box::new(move |voters, machine, log| {
+    Box::new(move |voters, machine, log, lineage| {
         let builder = host.group(GroupId::ZERO, voters.iter().copied(), machine);
-        let builder = configure(builder).replacement_log(log);
+        let builder = configure(builder).replacement_log(log).continue_lineage(lineage);
         let replica = if voters.contains(&host.id()) { builder.start() } else { builder.join().start() }?;
         Ok(replica.of_any_engine())
     })

@@ -156,8 +156,8 @@ impl<D: DiskPartition> Disk<OnDisk<D>> for Directories<D> {
         page_of(&**state, range, bytes_max)
     }
 
-    fn export_with(&self, state: &OnDisk<D>, records: Records) -> Result<ExportFn, Failure> {
-        state.export_with(records)
+    fn export_with(&self, state: &OnDisk<D>, version: u32, records: Records) -> Result<ExportFn, Failure> {
+        state.export_with(version, records)
     }
 
     fn spool(&self, export: ExportFn, range: KeyRange, bytes_max: usize) -> Result<(Spool, u32), Failure> {

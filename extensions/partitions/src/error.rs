@@ -24,7 +24,8 @@ pub enum Error {
         /// The cause and the remedy.
         reason: String,
     },
-    /// **The command may have taken effect, or may still take effect,** at most once. Read before you retry, or make the command idempotent.
+    /// **The command may have taken effect, or may still take effect,** at most once. A read cannot rule that out. Retry only an
+    /// idempotent command.
     #[error("the outcome is unknown: {reason}; it may have happened")]
     OutcomeUnknown {
         /// The reason why the outcome is unknown.

@@ -38,7 +38,7 @@ pub(crate) struct Gossip {
 
 impl Gossip {
     pub(crate) fn new(context: Arc<HostContext>, host: Host<(), ()>, initial_hosts: Vec<NodeId>) -> Self {
-        let has_logs = host.groups().into_iter().any(Map::is_partition_id);
+        let has_logs = context.rpc.identity.has_logs();
         Self { context, initial_hosts, has_logs, connections: Box::new(move || host.status().connections) }
     }
 
@@ -93,6 +93,7 @@ impl Gossip {
             };
             let now = context.clock.now();
             let is_awaited = |host: &NodeId| now < deadlines[0] || (now < deadlines[1] && is_connected(host));
+            hosts.retain(|host| !context.rpc.identity.is_foreign(*host));
             let awaited: Vec<NodeId> = hosts.difference(&responded).copied().filter(is_awaited).collect();
             if awaited.is_empty() {
                 return;
@@ -113,6 +114,15 @@ impl Gossip {
             let why = context.map_replica().status().why_no_leader();
             return Some(why.unwrap_or_else(|| "it has no map that lists it".to_owned()));
         }
+        // One foreign host must not keep the others from serving.
+        let identity = &context.rpc.identity;
+        let foreign = map.hosts().find(|host| identity.is_foreign(*host));
+        if let Some(host) = foreign.filter(|_| !identity.is_confirmed() && !context.is_synced()) {
+            return Some(format!(
+                "host {host} belongs to another cluster of this name, and no host of this cluster responds; if this data directory is \
+                 from an earlier cluster, stop this host, and start it with an empty directory"
+            ));
+        }
         // A removed host gets no newer map, only refusals. A host that is merely behind stops refusing, unless it runs an old program.
         let may_be_removed = self.has_logs && (context.is_upgraded() || !context.is_synced());
         let refuses = |it: &PeerConnection| {
@@ -128,12 +138,12 @@ impl Gossip {
 
 /// Asks `host` for a map with an epoch above `newer_than`, and publishes that map. Returns true if the host has responded.
 pub(crate) async fn fetch_map(context: &HostContext, host: NodeId, newer_than: u64) -> bool {
-    let deadline = context.after(context.config.probe_timeout);
+    let (deadline, required) = (context.after(context.config.probe_timeout), context.rpc.identity.required());
     let Ok(response) = context.rpc.call(host, Kind::Map { newer_than }, Bytes::new(), deadline).await else {
         return false;
     };
-    if let Ok(Ok(Some(newer))) = response.outcome.map(Option::<Map>::decode) {
-        context.latest.offer(Arc::new(newer));
+    match response.outcome.map(Option::<Map>::decode) {
+        Ok(Ok(Some(newer))) => context.rpc.identity.offer_fetched(newer, required),
+        _ => true,
     }
-    true
 }

@@ -13,6 +13,7 @@ use crate::erased::PartitionType;
 use crate::gossip::Gossip;
 use crate::handle::{AnyPartitions, Partitions, listener_factory};
 use crate::image::Exports;
+use crate::map::Map;
 use crate::map::layout::Layout;
 use crate::map::machine::LatestMap;
 use crate::map::zones::Zones;
@@ -24,6 +25,7 @@ use crate::reconciler::readmission::report_lost_logs;
 use crate::replica_manager::{ReplicaManager, Shards};
 use crate::router::Router;
 use crate::rpc::Rpc;
+use crate::rpc::identity::IdentityCheck;
 use crate::server::Server;
 use crate::statistics::Statistics;
 use crate::timer::unless;
@@ -53,12 +55,21 @@ impl Launch {
         let Self { host, config, layout, zones, statistics, partition_type, is_on_disk, start_map, shards } =
             self;
         let (id, clock, latest) = (host.id(), host.clock(), Arc::new(LatestMap::default()));
-        let rpc = Rpc::new(host.channel(CHANNEL)?, clock.clone(), config.probe_timeout, host.random()?);
+        let has_logs = host.groups().into_iter().any(Map::is_partition_id);
+        let identity = Arc::new(IdentityCheck::new(latest.clone(), has_logs));
+        let rpc = Rpc::new(
+            host.channel(CHANNEL)?,
+            identity.clone(),
+            clock.clone(),
+            config.probe_timeout,
+            host.random()?,
+        );
         let initial_hosts = layout.as_ref().map(|layout| layout.hosts.clone()).unwrap_or_default();
         let mut map_manager = MapManager {
             host: host.clone(),
             start_map,
             latest: latest.clone(),
+            identity,
             layout,
             zones,
             generation: 0,
@@ -92,7 +103,7 @@ impl Launch {
         let replica_manager = ReplicaManager::new(context.clone(), host, shards);
         let (server, reconciler) = (Server::new(router.clone()), Reconciler::new(router.clone()));
         let manage_replicas = async move {
-            unless(map_manager.run(&context), replica_manager.run()).await;
+            unless(Box::pin(map_manager.run(&context)), replica_manager.run()).await;
             context.stop();
         };
         let tasks = vec![

@@ -1,13 +1,14 @@
 //! [`MapManager`]: runs this host's replica of the map, and replaces the replica after a recovery of the map.
 //!
 //! Each recovery begins a new *generation* of the map: a new cluster in group 0, with a new log on every host. The replicas of 2
-//! generations refuse each other by their cluster IDs.
+//! generations refuse each other by their cluster IDs. The IDs have the same [`Lineage`], by which the hosts recognize each other.
 
 use std::future::pending;
+use std::pin::pin;
 use std::sync::Arc;
 
-use consensus_api::{GroupId, NodeId, StartError, Time};
-use futures::future::try_join;
+use consensus_api::{ClusterId, GroupId, Index, Lineage, NodeId, StartError, Time};
+use futures::future::{select, try_join3};
 use node::{Host, Node, ReadLevel};
 
 use crate::context::HostContext;
@@ -15,8 +16,9 @@ use crate::error::Error;
 use crate::map::Map;
 use crate::map::change::Change;
 use crate::map::layout::Layout;
-use crate::map::machine::{LatestMap, MapMachine};
+use crate::map::machine::{LatestMap, MapMachine, UPGRADED_VERSION, VERSION};
 use crate::map::zones::Zones;
+use crate::rpc::identity::IdentityCheck;
 use crate::rpc::message::Incarnation;
 use crate::timer::{sleep, unless};
 
@@ -24,15 +26,29 @@ use crate::timer::{sleep, unless};
 const LOG_BASE: u32 = 3 << 30;
 
 /// Starts this host's replica of the map on the host's engine. The arguments are the initial voters,
-/// the state machine and the group number of the log. A host that is no initial voter joins.
-pub(crate) type StartMap =
-    Box<dyn Fn(&[NodeId], MapMachine, GroupId) -> Result<Node<MapMachine>, StartError> + Send + Sync>;
+/// the state machine, the group number of the log, and the lineage that a bootstrap continues. A
+/// host that is no initial voter joins.
+pub(crate) type StartMap = Box<
+    dyn Fn(&[NodeId], MapMachine, GroupId, Option<Lineage>) -> Result<Node<MapMachine>, StartError>
+        + Send
+        + Sync,
+>;
+
+/// The replica that has to replace the running replica.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Replacement {
+    /// A replica of a later generation.
+    Later,
+    /// A replica of the same generation, with an empty log.
+    Empty,
+}
 
 /// The task that owns this host's replica of the map.
 pub(crate) struct MapManager {
     pub(crate) host: Host<(), ()>,
     pub(crate) start_map: StartMap,
     pub(crate) latest: Arc<LatestMap>,
+    pub(crate) identity: Arc<IdentityCheck>,
     /// The initial layout of the cluster. `None` on a host that joins.
     pub(crate) layout: Option<Layout>,
     /// The zones of the initial hosts, if the builder was given them.
@@ -44,12 +60,17 @@ pub(crate) struct MapManager {
 impl MapManager {
     /// Starts the replica of the newest generation whose log has entries.
     pub(crate) fn start_newest(&mut self) -> Result<Node<MapMachine>, StartError> {
-        for generation in self.later_generations().into_iter().rev() {
+        let mut newest = 0;
+        for generation in self.later_generations() {
             if self.host.has_entries(log_of(generation))? {
-                return self.start(generation, None);
+                newest = generation;
             }
         }
-        self.start(0, None)
+        let replica = self.start(newest, None)?;
+        // A log without a map has no lineage: voters that have all lost their disks bootstrap such a log.
+        let has_data = self.latest.own().is_some() || self.identity.has_logs();
+        replica.cluster_id().filter(|_| has_data).inspect(|id| self.identity.set_lineage(id.lineage()));
+        Ok(replica)
     }
 
     /// Returns the generations above 0 that have a log on this host, in ascending order.
@@ -66,8 +87,12 @@ impl MapManager {
             (None, Some(layout)) if generation == 0 => layout.map_voters().to_vec(),
             (None, _) => Vec::new(),
         };
-        let machine = MapMachine::new(first_map.clone().unwrap_or_default(), self.latest.clone());
-        let replica = (self.start_map)(&voters, machine, log_of(generation))?;
+        // The only voter agrees on its version at once, which would exclude the hosts that still run release 0.1.2.
+        let is_amid_upgrade = first_map.is_some() && self.identity.required().is_none();
+        let version = if is_amid_upgrade { UPGRADED_VERSION } else { VERSION };
+        let lineage = self.identity.lineage().filter(|_| first_map.is_some());
+        let machine = MapMachine::new(first_map.clone().unwrap_or_default(), self.latest.clone(), version);
+        let replica = (self.start_map)(&voters, machine, log_of(generation), lineage)?;
         self.generation = generation;
         first_map.into_iter().for_each(|map| self.latest.offer(map));
         Ok(replica)
@@ -78,35 +103,75 @@ impl MapManager {
         loop {
             let replica = context.map_replica();
             let is_outdated = |map: &Map| map.generation() > self.generation || context.has_first_map();
-            let upkeep = try_join(self.sync(context, &replica), take_snapshots(context, &replica));
-            let outdated = unless(upkeep, context.map_where(Time::MAX, is_outdated));
-            unless(replica.run_until(pending::<()>()), outdated).await.flatten().ok_or(Error::Stopped)??;
-            if let Err(error) = self.replace(context).await {
+            let upkeep = try_join3(
+                self.sync(context, &replica),
+                self.follow_lineage(context, &replica),
+                take_snapshots(context, &replica),
+            );
+            let outdated =
+                async { context.map_where(Time::MAX, is_outdated).await.map(|_| Replacement::Later) };
+            let misjoined = async {
+                self.wait_until_misjoined(context, &replica).await;
+                Ok(Replacement::Empty)
+            };
+            let needed = async { select(pin!(outdated), pin!(misjoined)).await.factor_first().0 };
+            let needed = unless(replica.run_until(pending::<()>()), unless(upkeep, needed)).await;
+            if let Err(error) = self.replace(context, needed.flatten().ok_or(Error::Stopped)??).await {
                 tracing::error!("the replica of the recovered map cannot start; restart this host: {error}");
                 return Err(Error::Stopped);
             }
         }
     }
 
+    /// Completes if `replica` has joined an earlier generation. A replica with an empty log joins the first cluster that lists it, and a
+    /// host that has missed the last recovery still runs such a cluster.
+    async fn wait_until_misjoined(&self, context: &HostContext, replica: &Node<MapMachine>) {
+        if self.generation == 0 {
+            return pending().await;
+        }
+        loop {
+            let has_joined = replica.cluster_id().is_some();
+            sleep(&*context.clock, context.config.request_deadline).await;
+            // The first snapshot of a generation has a map of that generation.
+            match replica.read_at(ReadLevel::AtLeast(Index::ZERO), MapMachine::epoch).await {
+                Ok(epoch) if epoch >= Map::first_epoch_of(self.generation) => return pending().await,
+                Ok(epoch) if epoch > 0 || has_joined && replica.status().last == Index::ZERO => return,
+                _ => {}
+            }
+        }
+    }
+
     /// Replaces the replica by a replica of the newest generation. The old log stays until the new log has the map.
-    async fn replace(&mut self, context: &HostContext) -> Result<(), String> {
+    async fn replace(&mut self, context: &HostContext, needed: Replacement) -> Result<(), String> {
         let known = self.latest.get().generation().max(self.generation);
         let first_map = context.take_first_map().filter(|map| map.generation() > known);
         let generation = first_map.as_ref().map_or(known, Map::generation);
-        if generation == self.generation {
+        if generation == self.generation && needed == Replacement::Later {
             return Ok(());
         }
         // A graceful shutdown would wait for proposals that can no longer commit.
         let old = context.map_replica();
         old.fail(format!("the map was recovered, and continues in generation {generation}"));
         old.shutdown().await;
-        if first_map.is_some() {
-            // An interrupted recovery may have left a log.
+        if first_map.is_some() || generation == self.generation {
+            // An interrupted recovery, or a replica that has joined an earlier generation, may have left a log.
             self.host.remove(log_of(generation)).await.map_err(|error| error.to_string())?;
         }
         let new = self.start(generation, first_map).map_err(|error| error.to_string())?;
         context.map_replica_mut().replace(new);
         Ok(())
+    }
+
+    /// Gives this host the lineage of `replica` whenever the newest map is from that replica. So the host never passes on a map of one
+    /// cluster with the lineage of another cluster.
+    async fn follow_lineage(&self, context: &HostContext, replica: &Node<MapMachine>) -> Result<(), Error> {
+        let own = || self.latest.own().and(replica.cluster_id()).map(ClusterId::lineage);
+        loop {
+            context
+                .map_where(Time::MAX, |_| own().is_some_and(|own| Some(own) != self.identity.lineage()))
+                .await?;
+            own().inspect(|own| self.identity.set_lineage(*own));
+        }
     }
 
     /// Records this start in the map's log. Once the entry is applied, the local map is at least as new as any map that this host has acted on.
@@ -129,6 +194,8 @@ impl MapManager {
             tracing::error!("all voters of the map have lost their disks; recover the map");
             return Ok(());
         }
+        // The log never reaches a map that an empty host has fetched from another cluster.
+        context.map_where(Time::MAX, |_| self.latest.own().is_some()).await?;
         if self.layout.as_ref().is_some_and(|layout| !layout.fits(&self.latest.get())) {
             tracing::warn!(
                 "the partitioning scheme of this host differs from the map's; the map's scheme is used"
@@ -147,10 +214,10 @@ impl MapManager {
 /// Takes a snapshot soon after each change of the map. A log does not record its commit index promptly, so without a snapshot a host that
 /// restarts while the map has no leader might not find the map.
 async fn take_snapshots(context: &HostContext, replica: &Node<MapMachine>) -> Result<(), Error> {
-    let mut saved = (0, false);
+    let mut saved = (0, 0);
     loop {
-        context.map_where(Time::MAX, |map| (map.epoch(), context.is_upgraded()) != saved).await?;
-        saved = (context.latest.get().epoch(), context.is_upgraded());
+        context.map_where(Time::MAX, |map| (map.epoch(), context.latest.version()) != saved).await?;
+        saved = (context.latest.get().epoch(), context.latest.version());
         // The replica's status reports a failed snapshot, and the next change repeats the attempt.
         let _ = replica.take_snapshot().await;
         sleep(&*context.clock, context.config.probe_timeout).await;

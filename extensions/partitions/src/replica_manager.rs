@@ -3,6 +3,8 @@
 //! Until this start is recorded in the map's log, the manager may have a map that is older than a map that it has acted on. With such a map
 //! it might remove a log that is needed again, or bootstrap a group a second time after the group has moved away. So until then it only
 //! starts the replicas whose logs have entries, which is safe with any map.
+//!
+//! A map from another host may start and stop replicas. Only a map from this host's own log removes data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -116,27 +118,31 @@ impl ReplicaManager {
             let synced = context.synced_map();
             let is_synced = synced.is_some();
             let map = synced.unwrap_or_else(|| context.latest.get());
-            self.apply_map(&map, is_synced).await;
+            let is_own = context.latest.own().is_some_and(|own| Arc::ptr_eq(&own, &map));
+            self.apply_map(&map, is_synced, is_own).await;
             if is_synced {
                 context.applied_epoch.store(map.epoch(), Ordering::Release);
             }
             context.set_replicas_started(map.epoch(), self.failing.clone());
             let retry_at =
                 if self.failing.is_empty() { Time::MAX } else { context.after(context.config.probe_timeout) };
-            context
-                .map_where(retry_at, |it| it.epoch() > map.epoch() || context.is_synced() != is_synced)
-                .await?;
+            let has_changed = |it: &Map| {
+                it.epoch() > map.epoch()
+                    || context.is_synced() != is_synced
+                    || !is_own && context.latest.own().is_some()
+            };
+            context.map_where(retry_at, has_changed).await?;
         }
     }
 
-    async fn apply_map(&mut self, map: &Map, mut is_synced: bool) {
+    async fn apply_map(&mut self, map: &Map, mut is_synced: bool, is_own: bool) {
         is_synced |= mutated("replica-manager/stale-map-removes-logs");
         let (me, mut failures) = (self.context.id, BTreeMap::new());
         let logs: BTreeSet<GroupId> = self.host.groups().into_iter().collect();
         let mut groups: BTreeSet<GroupId> = logs.iter().copied().chain(self.shards.groups()).collect();
         groups.extend(map.groups().filter(|(_, it)| it.has_replica_on(me)).map(|(group, _)| group));
         // A recovery may still need any log.
-        let may_remove = is_synced && !map.is_recovering();
+        let may_remove = is_synced && is_own && !map.is_recovering();
         let mut unassigned = Vec::new();
         for group in groups.into_iter().filter(|group| Map::is_partition_id(*group)) {
             let (start, has_log) = (self.start_of(map, group, is_synced), logs.contains(&group));

@@ -14,6 +14,7 @@ use futures::future::{BoxFuture, join};
 use crate::context::HostContext;
 use crate::erased::RequestKind;
 use crate::error::Error;
+use crate::gossip::fetch_map;
 use crate::map::Map;
 use crate::map::placement::{Placement, Stage};
 use crate::mutation::mutated;
@@ -254,13 +255,7 @@ impl Router {
             map.hosts().filter(|host| *host != context.id && !context.rpc.is_suspected(*host)).collect();
         *fetches = fetches.wrapping_add(1);
         let Some(host) = fetches.checked_rem(others.len()).map(|index| others[index]) else { return };
-        let (kind, deadline) =
-            (Kind::Map { newer_than: map.epoch() }, context.after(context.config.probe_timeout));
-        if let Ok(response) = context.rpc.call(host, kind, Bytes::new(), deadline).await
-            && let Ok(Ok(Some(newer))) = response.outcome.map(Option::<Map>::decode)
-        {
-            context.latest.offer(Arc::new(newer));
-        }
+        fetch_map(context, host, map.epoch()).await;
     }
 
     fn leaders(&self) -> MutexGuard<'_, BTreeMap<GroupId, NodeId>> {

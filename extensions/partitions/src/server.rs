@@ -78,10 +78,10 @@ impl Server {
         }
     }
 
-    fn handle_event(&mut self, arrival: TransportEvent) {
+    fn handle_event(&mut self, arrival: Option<TransportEvent>) {
         let (from, frame) = match arrival {
-            TransportEvent::Frame { from, frame } => (from, frame),
-            TransportEvent::Connected(host) => return self.context.add_new_connection(host),
+            Some(TransportEvent::Frame { from, frame }) => (from, frame),
+            Some(TransportEvent::Connected(host)) => return self.context.add_new_connection(host),
             _ => return,
         };
         match Head::of(&frame) {

@@ -1,7 +1,7 @@
 //! Backup and restore of a [`Table`]. A backup holds the value of every key at one timestamp, and no history, locks or outcomes.
 
 use bytes::Bytes;
-use quorate_partitions::backup::{Error, Header, Record, Records, Summary, Writer};
+use quorate_partitions::backup::{Error, Header, Record, Records, Restored, Summary, Writer};
 use quorate_partitions::{Key, KeyRange, Map, PartitionsAdmin, Span};
 use tokio::io::{AsyncRead, AsyncSeek, AsyncWrite};
 
@@ -42,8 +42,8 @@ impl Table {
 
     /// Restores a backup onto this table, which must be empty. `summary` is the result of [`Summary::verify`].
     ///
-    /// The cluster may have any number of hosts, and any partitions. Ranges are first split at the backup's boundaries. No partition serves
-    /// until all partitions have their data. The call can be repeated, also after it has succeeded.
+    /// The cluster may have any number of hosts, and any partitions. Ranges are first split at the backup's boundaries, and spread over
+    /// the hosts. No partition serves until the table has as many keys as the backup. The call can be repeated, also after it has succeeded.
     ///
     /// # Errors
     /// [`Error::Failed`] if the table has data. After [`Error::Incomplete`], repeat the call, or call [`abort_restore`](Self::abort_restore).
@@ -52,6 +52,18 @@ impl Table {
         summary: &Summary,
         backup: impl AsyncRead + AsyncSeek + Unpin,
     ) -> Result<(), Error> {
+        self.restore_with_outcome(summary, backup).await.map(drop)
+    }
+
+    /// Restores a backup like [`restore_verified`](Self::restore_verified), and returns whether an earlier call had restored it already.
+    ///
+    /// # Errors
+    /// As for [`restore_verified`](Self::restore_verified).
+    pub async fn restore_with_outcome(
+        &self,
+        summary: &Summary,
+        backup: impl AsyncRead + AsyncSeek + Unpin,
+    ) -> Result<Restored, Error> {
         self.restore_through(&self.admin()?, summary, backup).await
     }
 
@@ -91,14 +103,20 @@ impl Table {
         admin: &PartitionsAdmin,
         summary: &Summary,
         backup: impl AsyncRead + AsyncSeek + Unpin,
-    ) -> Result<(), Error> {
+    ) -> Result<Restored, Error> {
         admin.check_may_restore(summary).await?;
         let (load, timestamp) = (self.bulk_load(summary.id()), timestamp_of(summary)?);
         let records = Records::open(summary, backup).await?;
         retry(|| load.begin(timestamp)).await.map_err(refusal)?;
+        let (coordinator, id) = (self.coordinator(), summary.id());
+        if retry(|| coordinator.is_load_finished(id)).await.map_err(Error::incomplete)? {
+            return Ok(Restored::Earlier);
+        }
         admin.split_like(summary).await.map_err(Error::incomplete)?;
-        load_rows(&load, records).await.map_err(Error::incomplete)?;
-        retry(|| load.finish()).await.map_err(Error::incomplete)
+        let keys = load_rows(&load, records).await.map_err(Error::incomplete)?;
+        // After a failed attempt, this caller no longer knows that the partitions have all its entries.
+        coordinator.finish_load_with(id, keys).await.map_err(Error::incomplete)?;
+        Ok(Restored::Now)
     }
 
     fn admin(&self) -> Result<PartitionsAdmin, Error> {
@@ -167,9 +185,9 @@ const fn may_pass(error: &crate::Error) -> bool {
 }
 
 /// Runs `step` until it succeeds, fails permanently, or has had all its attempts.
-async fn retry<F: Future<Output = Result<(), crate::Error>>>(
+async fn retry<T, F: Future<Output = Result<T, crate::Error>>>(
     step: impl Fn() -> F,
-) -> Result<(), crate::Error> {
+) -> Result<T, crate::Error> {
     for _ in 1..ATTEMPTS_MAX {
         match step().await {
             Err(error) if may_pass(&error) => {}
@@ -179,16 +197,17 @@ async fn retry<F: Future<Output = Result<(), crate::Error>>>(
     step().await
 }
 
-/// Writes all rows in batches. Fails if the backup has changed since its verification.
+/// Writes all rows in batches, and returns their number. Fails if the backup has changed since its verification.
 async fn load_rows(
     load: &BulkLoad,
     mut records: Records<'_, impl AsyncRead + AsyncSeek + Unpin>,
-) -> Result<(), Error> {
-    let (mut batch, mut bytes, mut is_last) = (Vec::new(), 0, false);
+) -> Result<u64, Error> {
+    let (mut batch, mut bytes, mut count, mut is_last) = (Vec::new(), 0, 0, false);
     while !is_last {
         match records.next().await? {
             Some(Record::Rows(rows)) => {
                 bytes += rows.iter().map(|(key, value)| ROW_BYTES + key.0.len() + value.len()).sum::<usize>();
+                count += rows.len() as u64;
                 batch.extend(rows);
             }
             record => is_last = record.is_none(),
@@ -198,7 +217,7 @@ async fn load_rows(
             (batch, bytes) = (Vec::new(), 0);
         }
     }
-    Ok(())
+    Ok(count)
 }
 
 /// Returns the timestamp at which a table's backup is consistent.

@@ -29,6 +29,7 @@ impl BulkLoad {
 
     /// Stops all partitions from serving, and advances their clocks to `timestamp`. Pass the timestamp of the backup, so that later commits
     /// follow those in the backup. `timestamp` is trusted: it may be ahead of the wall clocks, unless the table uses the clock-bound wait.
+    /// Transaction names up to `timestamp` get [`Error::Forgotten`] from then on.
     ///
     /// # Errors
     /// [`Error::Refused`] if the table is not empty, or another load is in progress; the table then serves as before. After any other error

@@ -150,6 +150,9 @@ impl Error {
             Refusal::LoadFinished => {
                 "a partition has finished the bulk load, so it cannot be aborted; finish it"
             }
+            Refusal::LoadChanged => {
+                "a partition was split, or another caller has begun the load again, while the keys were counted"
+            }
         };
         Self::Refused { reason: reason.to_owned() }
     }

@@ -136,6 +136,13 @@ impl fmt::Display for LockPlan {
         if let Some(partitions) = describe(&self.unreachable) {
             writeln!(f, "no replica responds in {partitions}; the locks there are not listed")?;
         }
+        if !self.stale.is_empty() || !self.unreachable.is_empty() {
+            writeln!(
+                f,
+                "ANY transaction that a rebuilt partition has missed loses its writes there, and keeps those in other partitions; the \
+                 numbers below count only the transactions that still hold locks"
+            )?;
+        }
         if self.is_truncated {
             writeln!(f, "the table has more locks; plan again after the resolution")?;
         }

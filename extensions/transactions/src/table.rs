@@ -225,6 +225,7 @@ impl Table {
     ///
     /// # Errors
     /// [`Error::Unavailable`] if a partition that responded to the plan no longer responds. The other locks are released; plan again.
+    /// [`Error::Refused`] if a remote table may not administer.
     pub async fn resolve_locks(&self, plan: &LockPlan) -> Result<usize, Error> {
         self.coordinator.resolve_locks(plan).await
     }

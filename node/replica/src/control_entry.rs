@@ -29,8 +29,8 @@ pub(crate) type Labels = BTreeMap<String, String>;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PendingTimer {
     pub(crate) due: LogTime,
-    /// The encoded command.
-    pub(crate) command: Bytes,
+    /// The encoded command, or the reason why the encoding refuses the command.
+    pub(crate) command: Result<Bytes, String>,
     /// The index of the last entry whose timer command was applied.
     pub(crate) last_fired: Index,
 }
@@ -39,7 +39,7 @@ impl PendingTimer {
     /// Returns the body of the entry that fires this timer. `seen` is the applied index of the state that the timer came from.
     pub(crate) fn entry_body(&self, seen: Index) -> Option<Bytes> {
         let op = SessionOp::Command { session: TIMER_SESSION, sequence: seen.0, acknowledged: self.due.0 };
-        entry_body(&op, &self.command)
+        entry_body(&op, self.command.as_ref().ok()?)
     }
 }
 

@@ -8,7 +8,7 @@ pub(crate) mod initial_state;
 use std::sync::{Arc, OnceLock};
 
 use bytes::{Buf, BufMut, TryGetError};
-use consensus_api::{ClusterId, Identity, Index, Membership};
+use consensus_api::{ClusterId, Identity, Index, Lineage, Membership};
 use sha2::{Digest, Sha256};
 
 use crate::origin::initial_state::InitialState;
@@ -28,13 +28,22 @@ pub type SharedOrigin = Arc<OnceLock<Origin>>;
 
 impl Origin {
     /// Derives the origin of a new cluster from the initial members' store IDs. Store IDs are random, and all initial members know them. So
-    /// all members derive the same random cluster ID, even after a restart during the bootstrap.
-    pub(crate) fn of_bootstrap(identity: &Identity, members: &Membership, initial: InitialState) -> Self {
+    /// all members derive the same random cluster ID, even after a restart during the bootstrap. The ID begins with `lineage`, if any.
+    pub(crate) fn of_bootstrap(
+        identity: &Identity,
+        members: &Membership,
+        initial: InitialState,
+        lineage: Option<Lineage>,
+    ) -> Self {
         let mut sha = Sha256::new_with_prefix(identity.cluster.as_str());
         for member in members.members() {
             sha.update(members.store(member).unwrap_or_default().0.to_le_bytes());
         }
-        Self { id: ClusterId(truncated(sha)), initial: Some(initial) }
+        let mut id = truncated(sha);
+        if let Some(Lineage(prefix)) = lineage {
+            id[..prefix.len()].copy_from_slice(&prefix);
+        }
+        Self { id: ClusterId(id), initial: Some(initial) }
     }
 
     /// Returns the ID that this process proposes for a cluster without an ID.

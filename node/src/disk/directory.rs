@@ -68,7 +68,7 @@ pub(super) fn database(root: &Path, number: u64) -> PathBuf {
     root.join(format!("{DATABASE}{number}"))
 }
 
-pub(super) fn received(root: &Path, index: Index) -> PathBuf {
+pub(crate) fn received(root: &Path, index: Index) -> PathBuf {
     root.join(format!("{RECEIVED}{index}"))
 }
 

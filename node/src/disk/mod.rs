@@ -5,10 +5,10 @@
 //! a small *checkpoint* in place of a snapshot. The database is copied only for a new or lagging member, and for a backup.
 
 pub(crate) mod archive;
-mod directory;
+pub(crate) mod directory;
 mod on_disk;
 pub(crate) mod snapshots;
-mod store;
+pub(crate) mod store;
 
 use std::error::Error;
 use std::fmt;

@@ -58,16 +58,20 @@ impl<D: DiskStateMachine> OnDisk<D> {
     }
 
     /// Takes a consistent view of the database, and returns the function that copies the view and stores `records` in the copy. A state
-    /// machine that wraps this state transfers its own records in this way.
+    /// machine that wraps this state transfers its own records in this way. `version` is the agreed version of the view.
     ///
     /// # Errors
     /// The error of [`DiskStateMachine::export`].
     #[doc(hidden)]
-    pub fn export_with(&self, records: Records) -> Result<ExportFn, Failure> {
+    pub fn export_with(&self, version: u32, records: Records) -> Result<ExportFn, Failure> {
         let (export, store) = (Handle(self.store.clone()).export()?, self.store.clone());
         Ok(Box::new(move |directory| {
             export(directory)?;
-            store.files.store_records(directory, &records).map(drop).map_err(|error| store.fail(error))
+            store
+                .files
+                .store_records(directory, version, &records)
+                .map(drop)
+                .map_err(|error| store.fail(error))
         }))
     }
 

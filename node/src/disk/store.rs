@@ -56,7 +56,7 @@ impl<D: DiskStateMachine> Store<D> {
             (Some(current), Some(initial)) if current.initial_digest.is_some() && is_gone(initial) => current,
             (current, Some(initial)) => files.create_from(initial, current)?,
             (None, None) => {
-                files.install(OwnedDirectory::temporary(&files.root)?.path(), 1, None, Records::new())?
+                files.install(OwnedDirectory::temporary(&files.root)?.path(), 1, None, 0, Records::new())?
             }
         };
         Ok(Self { current: Mutex::new(Arc::new(current)), files, last_error: Arc::default() })
@@ -86,12 +86,7 @@ impl<D: DiskStateMachine> Store<D> {
         let staged = if magic == CHECKPOINT_MAGIC {
             let received = directory::received(root, index);
             if !received.try_exists()? {
-                return Err(format!(
-                    "the database in {} lacks entries up to {index}, which the log no longer has; it was deleted or replaced by an older \
-                     copy, or its `flush` is not durable; bring the database back, or {REPLACE_NODE}",
-                    root.display()
-                )
-                .into());
+                return Err(lacks_entries(root, index).into());
             }
             OwnedDirectory::permanent(received)
         } else if magic == ARCHIVE_MAGIC {
@@ -107,7 +102,7 @@ impl<D: DiskStateMachine> Store<D> {
         };
         let replaced = self.current();
         *lock(&self.current) =
-            Arc::new(self.files.install(staged.path(), replaced.number + 1, None, records)?);
+            Arc::new(self.files.install(staged.path(), replaced.number + 1, None, version, records)?);
         replaced.directory.make_obsolete();
         directory::remove_received(root, index);
         tracing::info!(index = index.0, "replaced the database with a snapshot");
@@ -144,17 +139,23 @@ impl<D: DiskStateMachine> Files<D> {
             Some(current) if current.initial_digest == digest => Ok(current),
             replaced => {
                 let number = replaced.as_ref().map_or(1, |replaced| replaced.number + 1);
-                let created = self.install(staged.path(), number, digest, Records::new())?;
+                let created = self.install(staged.path(), number, digest, 0, Records::new())?;
                 replaced.inspect(|replaced| replaced.directory.make_obsolete());
                 Ok(created)
             }
         }
     }
 
-    /// Opens the database in `directory`, and stores `records` in it durably.
-    pub(super) fn store_records(&self, directory: &Path, records: &Records) -> Result<D, DiskError> {
+    /// Opens the database in `directory`, and stores `records` in it durably. `version` is the agreed version of its content, which the
+    /// state machine may store with every batch.
+    pub(super) fn store_records(
+        &self,
+        directory: &Path,
+        version: u32,
+        records: &Records,
+    ) -> Result<D, DiskError> {
         let database = (self.open)(directory)?;
-        commit(&database, 0, &mut |_| Ok(records.clone()))?;
+        commit(&database, version, &mut |_| Ok(records.clone()))?;
         database.flush()?;
         Ok(database)
     }
@@ -167,10 +168,11 @@ impl<D: DiskStateMachine> Files<D> {
         staged: &Path,
         number: u64,
         digest: Option<[u8; 16]>,
+        version: u32,
         mut records: Records,
     ) -> Result<Opened<D>, DiskError> {
         records.push((ORIGIN_KEY, std::iter::once(1).chain(digest.into_iter().flatten()).collect()));
-        let database = self.store_records(staged, &records)?;
+        let database = self.store_records(staged, version, &records)?;
         for (key, value) in &records {
             if database.record(*key)?.as_ref() != Some(value) {
                 let remedy = "`DiskStateMachine::apply` must store and commit each record, and `record` must return it";
@@ -184,6 +186,15 @@ impl<D: DiskStateMachine> Files<D> {
         directory::rename(staged, &directory::database(&self.root, number))?;
         self.open(number)
     }
+}
+
+/// Describes a database in `root` that is older than the checkpoint at `index`, and that no peer can replace.
+pub(crate) fn lacks_entries(root: &Path, index: Index) -> String {
+    format!(
+        "the database in {} lacks entries up to {index}, which its last checkpoint covers; it was deleted or replaced by an older copy, or \
+         its `flush` is not durable; bring the database back, or {REPLACE_NODE}",
+        root.display()
+    )
 }
 
 /// Returns whether `directory` is missing or empty.

@@ -6,7 +6,9 @@ use std::collections::VecDeque;
 use std::fmt;
 
 use bytes::Bytes;
-use consensus_api::{ChangePosition, Entry, EntryKind, Error, Index, Payload, SessionOp, StateMachine};
+use consensus_api::{
+    ChangeCursor, ChangePosition, ClusterId, Entry, EntryKind, Error, Index, Payload, SessionOp, StateMachine,
+};
 use futures::Stream;
 use replica::{Skipped, Status};
 use tokio::sync::oneshot;
@@ -39,6 +41,14 @@ pub enum ChangeError {
         /// The first position that this node has.
         first: ChangePosition,
     },
+    /// The cursor comes from another cluster, such as the cluster before a restore.
+    #[error(
+        "the cursor belongs to cluster ID {cluster}, and this node belongs to another cluster, perhaps after a restore; read the state again"
+    )]
+    OtherCluster {
+        /// The cluster of the cursor.
+        cluster: ClusterId,
+    },
     /// The node has stopped, or its log cannot be read.
     #[error(transparent)]
     Node(#[from] Error),
@@ -47,6 +57,8 @@ pub enum ChangeError {
 /// A stream of the applied commands, in log order. See [`Node::changes`].
 pub struct Changes<S: StateMachine> {
     node: Node<S>,
+    /// The cluster that the node must belong to, if the stream began at a cursor.
+    cluster: Option<ClusterId>,
     /// The position after the commands in `buffer`.
     unread: ChangePosition,
     buffer: VecDeque<(ChangePosition, Bytes)>,
@@ -60,12 +72,21 @@ impl<S: StateMachine, D> Node<S, D> {
     /// that the state machine rejected in its response. It omits the commands of [`StateMachine::members_changed`].
     ///
     /// A slow consumer neither delays the node nor retains the log, and buffers about 1 MiB. The stream keeps the node alive, like any handle.
+    ///
+    /// A restored cluster uses positions again. So a consumer that stores its position calls [`resume_changes`](Self::resume_changes).
     pub fn changes(&self, from: ChangePosition) -> Changes<S> {
         Changes {
             node: self.of_any_engine(),
+            cluster: None,
             unread: from.max(ChangePosition::START),
             buffer: VecDeque::new(),
         }
+    }
+
+    /// Continues the stream that has returned `cursor`, like [`changes`](Self::changes). The stream fails with
+    /// [`ChangeError::OtherCluster`] if the cursor comes from another cluster.
+    pub fn resume_changes(&self, cursor: ChangeCursor) -> Changes<S> {
+        Changes { cluster: Some(cursor.cluster), ..self.changes(cursor.position) }
     }
 }
 
@@ -91,6 +112,12 @@ impl<S: StateMachine> Changes<S> {
         self.buffer.front().map_or(self.unread, |(position, _)| *position)
     }
 
+    /// Returns the [position](Self::position) with its cluster. Returns `None` while the node has no [cluster ID](Node::cluster_id).
+    pub fn cursor(&self) -> Option<ChangeCursor> {
+        let cluster = self.cluster.or_else(|| self.node.cluster_id())?;
+        Some(ChangeCursor { cluster, position: self.position() })
+    }
+
     /// Converts this value to a [`Stream`], which ends after its first error.
     pub fn into_stream(self) -> impl Stream<Item = Result<Change<S::Command>, ChangeError>> + Send {
         futures::stream::try_unfold(
@@ -102,9 +129,18 @@ impl<S: StateMachine> Changes<S> {
     /// Waits for the next entries, and buffers their applied commands.
     async fn fill(&mut self) -> Result<(), ChangeError> {
         let first = self.unread.index;
-        let is_ready =
-            |status: &Status| status.applied.min(status.commit) >= first || status.stopped.is_some();
-        drop(self.node.watch().wait_for(is_ready).await);
+        let (node, expected) = (&self.node, self.cluster);
+        let other_cluster =
+            || expected.filter(|expected| node.cluster_id().is_some_and(|own| own != *expected));
+        let is_ready = |status: &Status| {
+            status.applied.min(status.commit) >= first
+                || status.stopped.is_some()
+                || other_cluster().is_some()
+        };
+        drop(node.watch().wait_for(is_ready).await);
+        if let Some(cluster) = other_cluster() {
+            return Err(ChangeError::OtherCluster { cluster });
+        }
         if let Some(origin) = self.node.shared().origin.get().filter(|origin| origin.first_entry() > first) {
             self.unread = ChangePosition { index: origin.first_entry(), offset: 0 };
             return Ok(());

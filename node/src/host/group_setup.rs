@@ -3,7 +3,7 @@
 use std::any::TypeId;
 use std::sync::{Arc, Mutex};
 
-use consensus_api::{ClusterName, Membership, PayloadSchema};
+use consensus_api::{ClusterName, Lineage, Membership, PayloadSchema};
 use replica::NodeConfig;
 
 use crate::host::group_transport::GroupRegistration;
@@ -20,6 +20,8 @@ pub(crate) struct GroupSetup {
     pub(crate) simulation_seed: Option<u64>,
     /// Whether the log replaces the log of group 0. Such a log begins a new cluster on purpose.
     pub(crate) has_replacement_log: bool,
+    /// The lineage of the cluster that the replacement log continues.
+    pub(crate) lineage: Option<Lineage>,
 }
 
 impl GroupSetup {

@@ -5,9 +5,7 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use consensus_api::{
-    Clock, Engine, Index, LogStorage, Membership, NodeId, StartError, StateMachine, Transport,
-};
+use consensus_api::{Clock, Engine, LogStorage, Membership, NodeId, StartError, StateMachine, Transport};
 use replica::{ApplyOn, NodeConfig};
 
 use crate::any_log::AnyLog;
@@ -227,19 +225,6 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         };
         launch::<E>(self.settings, parts).map(Node::new)
     }
-}
-
-/// Fails if a state machine that persists its own state is ahead of the log.
-pub(crate) fn check_persisted_index(
-    node: NodeId,
-    persisted: Option<Index>,
-    last: Index,
-) -> Result<(), StartError> {
-    let Some(persisted) = persisted.filter(|persisted| *persisted > last) else { return Ok(()) };
-    let problem = format!(
-        "the state machine says that it holds everything up to entry {persisted}, but the log ends at {last}: one of the two belongs to another node, or was lost; give both an empty directory, and add the node again"
-    );
-    Err(StartError::Log { node, problem })
 }
 
 /// Returns the initial membership. Fails if `members` is too long, has duplicates, or lacks `node`.

@@ -73,6 +73,7 @@ impl DamagedSnapshot {
         self,
         replica: &mut Replica<E, P, R>,
         applier: &AnyApplier,
+        has_peers: bool,
     ) -> Result<(), StartError> {
         let (node, cause) = (self.node, &self.cause);
         let refuse = |reason: &str| {
@@ -88,7 +89,7 @@ impl DamagedSnapshot {
         if applier.database().is_some() && applier.applied() >= self.covered().max(Index(1)) {
             return Ok(());
         }
-        if replica.engine().membership().members().eq([node]) {
+        if !has_peers {
             return refuse("the cluster has no other member that could send its state");
         }
         replica.fetch_state(self.index);

@@ -29,6 +29,7 @@ const MAGIC: &[u8; 8] = b"QRMREPL\n";
 pub(super) struct Header {
     /// The survivor's hard state, which holds the origin of the old cluster.
     pub(super) hard_state: Bytes,
+    /// The membership before the first entry. The mark of a snapshot replaces it.
     pub(super) membership: Membership,
     /// The mark of the survivor's snapshot, and its length in bytes.
     pub(super) snapshot: Option<(SnapshotMark, u64)>,
@@ -108,14 +109,17 @@ pub(super) fn is_deferred(snapshot: &dyn SnapshotReader, fallback: &FallbackRunt
         && magic == *MAGIC
 }
 
-/// Replays `deferred`, and replaces it with the snapshot `mark`. Returns `machine` with the survivor's state. Blocks.
+/// A state machine with the survivor's state, and the snapshot of that state.
+type Completed = (Box<dyn StartingMachine>, Box<dyn SnapshotReader>);
+
+/// Replays `deferred` into `machine`, and replaces it with a snapshot that has the members of `mark`. Blocks.
 pub(super) fn complete(
     machine: Box<dyn StartingMachine>,
     deferred: Box<dyn SnapshotReader>,
     (snapshots, mark): (&dyn SnapshotStorage, &SnapshotMark),
     node: NodeId,
     fallback: &FallbackRuntime,
-) -> Result<Box<dyn StartingMachine>, StartError> {
+) -> Result<Completed, StartError> {
     tracing::info!(last = mark.index.0, "completing the recovery: applying the entries of the survivor");
     // A state machine may block in `apply`, which is not allowed on a thread of the runtime.
     let on_thread = || {
@@ -130,25 +134,23 @@ pub(super) fn complete(
     let joined = fallback.within(on_thread).map_err(|failure| failed(&failure.0))?;
     let replayed =
         joined.map_err(|error| failed(&error.to_string()))?.ok_or_else(|| failed("it panicked"))?;
-    let machine = replayed.map_err(|error| match error {
+    let (machine, saved) = replayed.map_err(|error| match error {
         StartError::Log { problem, .. } => failed(&problem),
         error => error,
     })?;
     let newest = fallback.wait(|| snapshots.latest()).map_err(|failure| failed(&failure.0))??;
-    if newest.is_none_or(|newest| newest.mark() != mark) {
-        return Err(failed("the storage did not replace the snapshot"));
-    }
-    Ok(machine)
+    let newest = newest.filter(|newest| *newest.mark() == saved);
+    Ok((machine, newest.ok_or_else(|| failed("the storage did not replace the snapshot"))?))
 }
 
 /// Restores the survivor's snapshot into `machine`, applies its entries, and saves the state as the
-/// snapshot `first`.
+/// first snapshot.
 fn replay(
     machine: Box<dyn StartingMachine>,
     deferred: Box<dyn SnapshotReader>,
     (snapshots, first): (&dyn SnapshotStorage, &SnapshotMark),
     node: NodeId,
-) -> Result<Box<dyn StartingMachine>, StartError> {
+) -> Result<(Box<dyn StartingMachine>, SnapshotMark), StartError> {
     let unreadable = |error: io::Error| refuse(node, format!("its snapshot: {error}"));
     let fallback = FallbackRuntime::not_needed();
     let mut from = ReadSnapshot::new(&*deferred, &fallback);
@@ -175,8 +177,8 @@ fn replay(
         }
     })?;
     drop(deferred);
-    replay.save(snapshots, first)?;
-    Ok(opened.close())
+    let saved = replay.save(snapshots, first)?;
+    Ok((opened.close(), saved))
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::any::Any;
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
 
-use consensus_api::{Engine, GroupId, NodeId, StartError, StateMachine, StorageError};
+use consensus_api::{Engine, GroupId, Lineage, NodeId, StartError, StateMachine, StorageError};
 use replica::NodeConfig;
 
 use crate::handle::Node;
@@ -51,6 +51,7 @@ impl<D, E> Host<D, E> {
             joins: false,
             is_detached: false,
             replacement_log: None,
+            lineage: None,
         }
     }
 }
@@ -66,6 +67,7 @@ pub struct GroupBuilder<S, D, E> {
     joins: bool,
     is_detached: bool,
     replacement_log: Option<GroupId>,
+    lineage: Option<Lineage>,
 }
 
 impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
@@ -91,6 +93,14 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
     #[must_use]
     pub fn replacement_log(mut self, log: GroupId) -> Self {
         self.replacement_log = Some(log).filter(|log| self.group == GroupId::ZERO && *log != GroupId::ZERO);
+        self
+    }
+
+    /// Makes the cluster ID begin with `lineage`, if this replica bootstraps its group alone.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn continue_lineage(mut self, lineage: Option<Lineage>) -> Self {
+        self.lineage = lineage;
         self
     }
 
@@ -131,6 +141,7 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
             joins,
             is_detached,
             replacement_log,
+            lineage,
         } = self;
         let (inner, node) = (&host.inner, host.id());
         let shared = &inner.state.shared;
@@ -158,6 +169,7 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
             interned: inner.interned.clone(),
             simulation_seed: seed,
             has_replacement_log: replacement_log.is_some(),
+            lineage,
         };
         let builder = Builder::<S, D, D, _, _>::new(host.cluster().to_string(), node, members, machine);
         let builder = builder

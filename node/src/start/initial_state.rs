@@ -5,8 +5,10 @@ use replica::{AnyApplier, ApplyWork, Replica};
 use tokio::sync::watch;
 
 use crate::disk::archive::Checkpoint;
+use crate::start::change_engine::refuse;
 use crate::start::deferred_replay;
 use crate::start::machine::StartingMachine;
+use crate::start::reconcile::is_database_outdated;
 use crate::worker::fallback_runtime::FallbackRuntime;
 use crate::worker::{restore, write_snapshot};
 
@@ -38,7 +40,8 @@ pub(super) fn save_initial_state<E: Engine, P, R>(
     replica.stopped().map_or(Ok(()), |cause| Err(StartError::Log { node, problem: cause.to_owned() }))
 }
 
-/// Returns the applier of a starting node, and the result of [`restore_newest`].
+/// Returns the applier of a starting node, and the mark and the size of the newest snapshot. The applier has restored that snapshot,
+/// unless its database is [outdated](is_database_outdated).
 pub(super) fn recover_applier(
     machine: Box<dyn StartingMachine>,
     members: &Membership,
@@ -50,29 +53,24 @@ pub(super) fn recover_applier(
     let (machine, newest) = match fallback.wait(|| snapshots.latest()).map_err(unusable)?? {
         Some(newest) if deferred_replay::is_deferred(&*newest, fallback) => {
             let mark = SnapshotMark { membership: members.clone(), ..newest.mark().clone() };
-            (deferred_replay::complete(machine, newest, (snapshots, &mark), node, fallback)?, Some(mark))
+            let (machine, saved) =
+                deferred_replay::complete(machine, newest, (snapshots, &mark), node, fallback)?;
+            (machine, Some(saved))
         }
-        newest => (machine, newest.map(|newest| newest.mark().clone())),
+        newest => (machine, newest),
     };
     let mut applier = machine.open(members.clone()).map_err(unusable)?.into_applier();
-    let (snapshot, bytes) = restore_newest(&mut applier, snapshots, newest, node, fallback)?;
+    let snapshot = newest.as_ref().map(|newest| newest.mark().clone());
+    let bytes = match newest {
+        Some(newest) if !is_database_outdated(&applier, &*newest, node, fallback)? => {
+            let mark = newest.mark();
+            let problem =
+                |failure| format!("the snapshot of entry {} cannot be restored: {failure}", mark.index);
+            restore(&mut applier, snapshots, mark, fallback)
+                .map_err(|failure| refuse(node, problem(failure)))?
+        }
+        _ => 0,
+    };
     applier.check_database(snapshot.as_ref().map_or(Index::ZERO, |mark| mark.index)).map_err(unusable)?;
     Ok((applier, snapshot, bytes))
-}
-
-/// Restores the newest snapshot, if there is one. Returns its mark, and its size as [`restore`] does.
-fn restore_newest(
-    applier: &mut AnyApplier,
-    snapshots: &dyn SnapshotStorage,
-    newest: Option<SnapshotMark>,
-    node: NodeId,
-    fallback: &FallbackRuntime,
-) -> Result<(Option<SnapshotMark>, u64), StartError> {
-    let Some(mark) = newest else { return Ok((None, 0)) };
-    let problem = |failure: Failure| StartError::Log {
-        node,
-        problem: format!("the snapshot of entry {} cannot be restored: {failure}", mark.index),
-    };
-    let bytes = restore(applier, snapshots, &mark, fallback).map_err(problem)?;
-    Ok((Some(mark), bytes))
 }

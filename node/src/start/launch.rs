@@ -12,15 +12,17 @@ use consensus_api::{
 };
 use replica::{NodeConfig, Replica, ReplicaSetup};
 use tokio::runtime::Handle;
+use tracing::Span;
 
 use crate::any_log::AnyLog;
 use crate::handle::shared::{NodeShared, ServiceType};
 use crate::host::group_setup::GroupSetup;
 use crate::start::assembly::Parts;
-use crate::start::builder::{check_members, check_persisted_index, random_u64};
+use crate::start::builder::{check_members, random_u64};
 use crate::start::damaged_snapshot::DamagedSnapshot;
 use crate::start::initial_state::{recover_applier, save_initial_state};
 use crate::start::machine::StartingMachine;
+use crate::start::reconcile::Reconciliation;
 use crate::system_clock::SystemClock;
 use crate::worker::fallback_runtime::FallbackRuntime;
 use crate::worker::placement::Placement;
@@ -102,10 +104,8 @@ pub(super) fn launch<E: Engine>(settings: Settings, parts: ErasedParts) -> Resul
         (Incarnation(simulated.map_or_else(random_u64, Ok)?), config.seed.map_or_else(random_u64, Ok)?);
     let clock: Arc<dyn Clock> = clock.unwrap_or_else(|| Arc::new(SystemClock::new()));
     let mut identity = Identity { cluster, node, engine: E::NAME, store: StoreId::default(), incarnation };
-    // All further log lines name the node, including those of the threads and tasks that start in this span.
     let group = group_setup.as_ref().map(|group_setup| group_setup.registration.transport.group.0);
-    let span = tracing::info_span!(parent: None, "node", id = node.0, cluster = %identity.cluster, group);
-    let _guard = span.entered();
+    let _guard = node_span(&identity, group).entered();
     let recovered = attach_log(&mut storage, &identity, &initial_members, group_setup.as_ref(), by_default)?;
     identity.store = recovered.store;
 
@@ -125,6 +125,7 @@ pub(super) fn launch<E: Engine>(settings: Settings, parts: ErasedParts) -> Resul
     if applier.persisted_index().is_some() {
         config.apply_ahead_bytes_max = 0;
     }
+    let reconciliation = Reconciliation::new(damaged, snapshot.as_ref(), &recovered, simulated.is_some());
     let start = ReplicaSetup {
         identity: identity.clone(),
         initial_members,
@@ -136,8 +137,8 @@ pub(super) fn launch<E: Engine>(settings: Settings, parts: ErasedParts) -> Resul
         engine: engine.map_or_else(E::Options::default, |options| *options),
     };
     let mut replica = Replica::<E, _, _>::new(start, recovered)?;
-    check_persisted_index(node, applier.persisted_index(), replica.standing().last)?;
-    damaged.map_or(Ok(()), |damaged| damaged.replace(&mut replica, &applier))?;
+    reconciliation.run(&mut replica, &applier)?;
+    replica.continue_lineage(group_setup.as_ref().and_then(|setup| setup.lineage));
     replica.set_snapshot_bytes(snapshot_bytes);
     replica.attach_erased(&mut applier, snapshots.is_available())?;
     save_initial_state(&mut replica, &mut applier, &*snapshots, &fallback)?;
@@ -157,6 +158,11 @@ pub(super) fn launch<E: Engine>(settings: Settings, parts: ErasedParts) -> Resul
         verifies_snapshots,
     };
     parts.start(service, group_setup, &runtime)
+}
+
+/// Returns the span that names the node in its log lines, including those of the threads and tasks that start in the span.
+fn node_span(identity: &Identity, group: Option<u32>) -> Span {
+    tracing::info_span!(parent: None, "node", id = identity.node.0, cluster = %identity.cluster, group)
 }
 
 /// Recovers or creates the log. `by_default` says that the program named no engine.

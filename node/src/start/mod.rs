@@ -12,6 +12,7 @@ pub(crate) mod host_builder;
 mod initial_state;
 pub(crate) mod launch;
 mod machine;
+mod reconcile;
 mod replay;
 pub(crate) mod restore_backup;
 pub(crate) mod unsafe_recovery;

@@ -4,8 +4,8 @@ use consensus_api::{Entry, Failure, Index, NodeId, SnapshotMark, SnapshotStorage
 use replica::{AnyApplier, SharedOrigin};
 use tokio::sync::watch;
 
-use crate::start::builder::check_persisted_index;
 use crate::start::change_engine::refuse;
+use crate::start::reconcile::check_persisted_index;
 use crate::worker::block_on::{WriteSnapshot, block_on};
 
 /// A state machine that is brought to the last entry of a survivor. All methods block.
@@ -18,7 +18,7 @@ pub(super) struct Replay<'a> {
 }
 
 impl<'a> Replay<'a> {
-    /// Begins a replay up to the entry `last`. `applier` was opened with the membership of the old
+    /// Begins a replay up to the entry `last`. `applier` was opened with the first membership of the old
     /// cluster, which has this origin.
     pub(super) fn new(
         applier: &'a mut AnyApplier,
@@ -26,7 +26,6 @@ impl<'a> Replay<'a> {
         last: Index,
         origin: &SharedOrigin,
     ) -> Result<Self, StartError> {
-        check_persisted_index(node, applier.persisted_index(), last)?;
         // The IDs of the sessions in the log depend on the origin.
         applier.share_origin(origin).map_err(|failure| refuse(node, failure.0))?;
         Ok(Self { applier, node, last })
@@ -37,6 +36,10 @@ impl<'a> Replay<'a> {
         &mut self,
         mut read: impl FnMut(Index) -> Result<Vec<Entry>, StartError>,
     ) -> Result<(), StartError> {
+        // A database holds only committed entries, so it may supply those that a truncated log has lost.
+        if self.applier.database().is_none() || !self.applier.has_stored_cluster_id() {
+            check_persisted_index(self.node, self.applier.persisted_index(), self.last)?;
+        }
         while self.applier.applied() < self.last {
             let next = self.applier.applied().next();
             let entries = read(next)?;
@@ -48,15 +51,22 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// Writes the state as the snapshot `mark` of the new cluster.
-    pub(super) fn save(self, snapshots: &dyn SnapshotStorage, mark: &SnapshotMark) -> Result<(), StartError> {
+    /// Writes the state as the first snapshot of the new cluster. Returns its mark: `planned`, with a higher index if the database was
+    /// ahead of the log.
+    pub(super) fn save(
+        self,
+        snapshots: &dyn SnapshotStorage,
+        planned: &SnapshotMark,
+    ) -> Result<SnapshotMark, StartError> {
+        let mark = SnapshotMark { index: self.applier.applied(), ..planned.clone() };
         let problem = |failure: Failure| refuse(self.node, failure.0);
         let point = self.applier.snapshot().map_err(problem)?;
         let (_owner, owned) = watch::channel(());
-        let mut copy = WriteSnapshot::new(block_on(snapshots.begin(mark))?, owned);
+        let mut copy = WriteSnapshot::new(block_on(snapshots.begin(&mark))?, owned);
         point.write_to(&mut copy).map_err(|error| refuse(self.node, format!("its snapshot: {error}")))?;
         copy.finish()?;
-        self.applier.leave_cluster().map_err(problem)
+        self.applier.leave_cluster().map_err(problem)?;
+        Ok(mark)
     }
 }
 

@@ -15,17 +15,16 @@ use std::{fmt, io};
 use bytes::Bytes;
 use consensus_api::{
     ClusterName, Engine, Entry, Generation, Index, LogReader, LogStorage, LogSummary, Membership, NodeId,
-    SNAPSHOT_CHUNK_BYTES_MAX, Snapshot, SnapshotMark, SnapshotReader, SnapshotStorage, StartError,
-    StateMachine, StoreId,
+    SnapshotMark, SnapshotReader, SnapshotStorage, StartError, StateMachine, StoreId,
 };
-use replica::{Applier, SharedOrigin, SnapshotHeader, StoredOrigin, without_stores};
+use replica::{Applier, SharedOrigin, StoredOrigin, without_stores};
 use tokio::sync::watch;
 
-use crate::disk::archive::Checkpoint;
 use crate::start::builder::check_members;
 use crate::start::change_engine::{attach_empty, begin_after_snapshot, identity, refuse};
 use crate::start::deferred_replay::{self, Header};
 use crate::start::engine_kind::EngineKind;
+use crate::start::reconcile::is_checkpoint;
 use crate::start::replay::{Replay, entry_gone};
 use crate::worker::block_on::{ReadSnapshot, WriteSnapshot, block_on, run_on_thread};
 use crate::worker::fallback_runtime::FallbackRuntime;
@@ -48,6 +47,8 @@ pub struct UnsafeRecovery<E, L> {
     last: Index,
     generation: Generation,
     membership: Membership,
+    /// The membership before the first entry that a replay applies.
+    first_membership: Membership,
     engine: PhantomData<fn() -> E>,
 }
 
@@ -120,10 +121,11 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
         let in_log = summary.memberships().iter().rev().find(|entry| entry.index <= last);
         let in_log =
             in_log.filter(|entry| entry.index > covered).map(|entry| Membership::decode(&entry.body));
-        let in_mark = snapshot.as_ref().or(summary.snapshot.as_ref()).map(|mark| &mark.membership);
+        let first_mark = snapshot.as_ref().or(summary.snapshot.as_ref());
+        let first_membership = first_mark.map(|mark| mark.membership.clone()).unwrap_or_default();
         let membership = match in_log {
             Some(membership) => membership.map_err(|error| refuse(node, error.to_string()))?,
-            None => in_mark.cloned().unwrap_or_default(),
+            None => first_membership.clone(),
         };
         let committed = summary.watermark.min(last).max(covered);
         let (store, engine) = (recovered.store, PhantomData);
@@ -141,6 +143,7 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
             last,
             generation,
             membership,
+            first_membership,
             engine,
         })
     }
@@ -203,7 +206,7 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
         let (engine, survivor_log) = (self.kind.name, self.survivor_log());
         let bootstrap = move || {
             block_on(attach_empty(&name, node, engine, &mut new))?;
-            let machine = survivor_log.replay(machine, &*new.snapshots(), &mark)?;
+            let (machine, mark) = survivor_log.replay(machine, &*new.snapshots(), &mark)?;
             block_on(begin_after_snapshot(&mut new, mark))?;
             Ok(machine)
         };
@@ -259,7 +262,7 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
             origin: self.origin.clone(),
             hard_state: self.hard_state.clone(),
             last: self.last,
-            membership: self.membership.clone(),
+            first_membership: self.first_membership.clone(),
             snapshot: self.snapshot.clone(),
             snapshots: self.log.snapshots(),
             reader: self.log.reader(),
@@ -295,7 +298,7 @@ struct SurvivorLog<R> {
     origin: SharedOrigin,
     hard_state: Bytes,
     last: Index,
-    membership: Membership,
+    first_membership: Membership,
     snapshot: Option<SnapshotMark>,
     snapshots: Box<dyn SnapshotStorage>,
     reader: R,
@@ -303,14 +306,14 @@ struct SurvivorLog<R> {
 
 impl<R: LogReader> SurvivorLog<R> {
     /// Restores the snapshot, replays the log up to the last entry, and saves the state as the
-    /// snapshot `first` of the new cluster. Blocks.
+    /// first snapshot of the new cluster. Returns the state and the mark of that snapshot. Blocks.
     fn replay<S: StateMachine>(
         &self,
         machine: S,
         to: &dyn SnapshotStorage,
         first: &SnapshotMark,
-    ) -> Result<S, StartError> {
-        let applier = Applier::open(machine, self.membership.clone());
+    ) -> Result<(S, SnapshotMark), StartError> {
+        let applier = Applier::open(machine, self.first_membership.clone());
         let mut applier = applier.map_err(|failure| refuse(self.node, failure.0))?;
         let mut replay = Replay::new(applier.erased_mut(), self.node, self.last, &self.origin)?;
         if let Some(mark) = &self.snapshot {
@@ -318,8 +321,8 @@ impl<R: LogReader> SurvivorLog<R> {
                 .map_err(|failure| refuse(self.node, failure.0))?;
         }
         replay.apply(|next| self.entries_from(next))?;
-        replay.save(to, first)?;
-        Ok(applier.into_machine())
+        let saved = replay.save(to, first)?;
+        Ok((applier.into_machine(), saved))
     }
 
     /// Writes the snapshot and the entries as a deferred replay. Blocks.
@@ -328,7 +331,7 @@ impl<R: LogReader> SurvivorLog<R> {
         let snapshot = block_on(self.snapshots.latest())?;
         let header = Header {
             hard_state: self.hard_state.clone(),
-            membership: self.membership.clone(),
+            membership: self.first_membership.clone(),
             snapshot: snapshot.as_ref().map(|snapshot| (snapshot.mark().clone(), snapshot.len())),
         };
         header.write_to(out).map_err(not_copied)?;
@@ -358,15 +361,7 @@ fn check_snapshot(node: NodeId, snapshot: &dyn SnapshotReader) -> Result<bool, S
             "it was recovered, and has not run since; start it, or recover from the same survivor again";
         return Err(refuse(node, problem.to_owned()));
     }
-    let mut checkpoint = Vec::new();
-    Checkpoint.write_to(&mut checkpoint).map_err(|error| refuse(node, error.to_string()))?;
-    let start = block_on(snapshot.read_at(0, SNAPSHOT_CHUNK_BYTES_MAX))?;
-    let data = SnapshotHeader::len_with_sessions(&start);
-    let Some(data) = data.filter(|data| snapshot.len().checked_sub(*data) == Some(checkpoint.len() as u64))
-    else {
-        return Ok(false);
-    };
-    Ok(block_on(snapshot.read_at(data, checkpoint.len()))? == checkpoint)
+    is_checkpoint(snapshot, node, &FallbackRuntime::not_needed())
 }
 
 /// Returns the index and the generation of the last entry after the snapshot and before the first gap.

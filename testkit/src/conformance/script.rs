@@ -50,10 +50,12 @@ fn voters(count: u64) -> Membership {
 fn next_timer<S: StateMachine>(replica: &Applier<S>) -> Result<Option<(LogTime, Bytes)>, Failure> {
     let replica = replica.erased();
     let version = replica.cluster_version().machine;
-    match replica.database() {
-        Some(database) => database.next_timer(version),
-        None => replica.machine().next_timer(version),
-    }
+    let timer = match replica.database() {
+        Some(database) => database.next_timer(version)?,
+        None => replica.machine().next_timer(version)?,
+    };
+    let Some((due, command)) = timer else { return Ok(None) };
+    Ok(Some((due, command.map_err(|cause| Failure(format!("the command of a timer is invalid: {cause}")))?)))
 }
 
 impl<S: StateMachine> Subject<'_, S> {

@@ -12,13 +12,17 @@ const IDS: [u64; 3] = [1, 2, 3];
 
 pub(crate) async fn hosted_group_on_an_older_image_stops_with_the_cause<E: Engine>() {
     let setup = ClusterSetup::<E>::new("shop", IDS).for_hosts();
-    let start = |id: u64, name: &str| {
+    let try_start = |id: u64, name: &str| {
         // The storage cannot distinguish an image of a whole disk from the original.
         let config = short_segments().confirmed(RecoveryMode::AcceptMoved);
         let logs = SharedFileLog::open_with_config(setup.directory(name), config).unwrap();
         let host = setup.host_builder(id).storage(logs).start().unwrap();
-        let node = host.group(7, IDS, Sum(0)).start().unwrap();
+        let node = host.group(7, IDS, Sum(0)).start();
         (host, node)
+    };
+    let start = |id: u64, name: &str| {
+        let (host, node) = try_start(id, name);
+        (host, node.unwrap())
     };
     let [(host_1, node_1), (host_2, _node_2), (host_3, node_3)] = IDS.map(|id| start(id, &id.to_string()));
     count_to(&node_3, 1).await;
@@ -32,11 +36,22 @@ pub(crate) async fn hosted_group_on_an_older_image_stops_with_the_cause<E: Engin
     eventually("quiescence", async || !E::CAPABILITIES.leader || host_1.resting(7).is_some()).await;
     host_3.shutdown().await;
 
-    let (_host, rolled_back) = start(3, "image");
+    let (host_3, rolled_back) = start(3, "image");
     let cause = wait_until_stopped(&rolled_back).await.stopped.unwrap();
     assert!(
         cause.contains("the disk of node 3 was rolled back") && cause.contains("node 1 has seen"),
         "{cause}"
     );
     assert_eq!(node_1.status().stopped, None);
+    host_3.shutdown().await;
+
+    eventually("node 1 reports the rollback", async || {
+        let problems = node_1.health().await.problems;
+        problems.iter().any(|problem| problem.to_string().contains("the disk of node 3 was rolled back"))
+    })
+    .await;
+    // No member that has seen the later state runs any more.
+    host_1.shutdown().await;
+    let refusal = try_start(3, "image").1.unwrap_err().to_string();
+    assert!(refusal.contains("the disk of node 3 was rolled back"), "{refusal}");
 }

@@ -2,14 +2,17 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use futures::future::join_all;
 use quorate::config::{FileLogConfig, RecoveryMode};
 use quorate::engine::Engine;
 use quorate::host::SharedFileLog;
+use quorate::machine::Payload;
 use quorate::{FileLog, Host, NodeConfig};
-use tests::files::flip_byte;
+use tests::files::{flip_byte, flip_in_segment};
+use tests::jobs::Command;
 use tests::sum::{Sum, read_sum};
 use tests::wait::eventually;
 use tests::{ClusterSetup, short_segments, stop};
@@ -101,6 +104,37 @@ pub(crate) async fn damaged_checkpoint_without_database_comes_from_peer<E: Engin
     nodes.push(site.start::<E>(3).await);
     assert!(numbers(&nodes[2]).await.into_iter().eq(0..10));
     stop(nodes).await;
+}
+
+pub(crate) async fn quarantined_node_with_database_rejoins<E: Engine>() {
+    for (has_checkpoint, has_database) in [(true, true), (false, true), (true, false)] {
+        let mut site = Site::new(&IDS);
+        site.setup = site.setup.logs(|directory| {
+            let config = FileLogConfig::default().confirmed(RecoveryMode::Quarantine);
+            FileLog::open_with_config(directory, config).unwrap()
+        });
+        site.probe(3).commits_per_write.store(1, SeqCst);
+        let mut nodes = site.start_all::<E>().await;
+        add_all(&nodes[2], 0..5).await;
+        if has_checkpoint {
+            nodes[2].take_snapshot().await.unwrap();
+        }
+        nodes[2].propose(Command::Emit(u64::MAX)).await.unwrap();
+        add_all(&nodes[2], 5..10).await;
+        stop(nodes.pop()).await;
+        flip_in_segment(&site.setup.directory(3), &Command::Emit(u64::MAX).into_bytes().unwrap());
+        if !has_database {
+            fs::remove_dir_all(site.state_directory(3)).unwrap();
+        }
+        nodes.push(site.start::<E>(3).await);
+        assert!(!files(&site.setup.directory(3), "aside").is_empty(), "the log is in quarantine");
+        let rejoined = async || nodes[2].read(|state| state.jobs()).await.ok();
+        assert_eq!(
+            eventually("node 3 serves", rejoined).await,
+            nodes[0].read(|state| state.jobs()).await.unwrap()
+        );
+        stop(nodes).await;
+    }
 }
 
 pub(crate) async fn node_with_damaged_log_and_snapshot_rejoins<E: Engine>() {

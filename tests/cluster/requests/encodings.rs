@@ -2,9 +2,11 @@
 
 use quorate::engine::Engine;
 use quorate::machine::Index;
+use quorate::machine::LogTime;
 use quorate::{ApplyContext, Error, Queryable, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 use tests::lone_node;
+use tests::nodes::wait_for_warning;
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 struct Delete {
@@ -81,6 +83,32 @@ pub(crate) async fn value_with_lossy_encoding_is_refused_on_every_path<E: Engine
         assert_eq!(node.read(|store| store.applied).await, Ok(1));
         assert_refused(client.query(&()).await, "`skip_serializing_if`");
     }
+    node.shutdown().await;
+}
+
+/// A state whose timer is always due, and has a command that the encoding refuses.
+#[derive(Clone, Serialize, Deserialize)]
+struct RefusedTimer;
+
+impl StateMachine for RefusedTimer {
+    type Command = Delete;
+    type Response = ();
+
+    fn apply(&mut self, _: ApplyContext, _: Delete) {}
+
+    fn next_timer(&self) -> Option<(LogTime, Delete)> {
+        Some((LogTime::ZERO, OMITTED))
+    }
+
+    snapshot_with_serde!();
+}
+
+pub(crate) async fn timer_with_refused_command_only_warns<E: Engine>() {
+    let node = lone_node("timer", RefusedTimer).engine::<E>().start().unwrap();
+    let command = Delete { force: true, limit: None };
+    node.propose(command.clone()).await.unwrap();
+    assert!(wait_for_warning(&node, "a timer cannot fire").await.contains("`skip_serializing_if`"));
+    node.propose(command).await.unwrap();
     node.shutdown().await;
 }
 

@@ -4,12 +4,15 @@ use std::fs;
 use std::io::Cursor;
 use std::path::Path;
 
-use quorate::NodeId;
 use quorate::admin::{NewCluster, UnsafeRecovery};
 use quorate::backup::restore_backup;
+use quorate::config::{FileLogConfig, RecoveryMode};
 use quorate::disk::{ApplyBatch, DiskError, DiskStateMachine, Export, OnDisk};
 use quorate::engine::Engine;
-use tests::jobs::Jobs;
+use quorate::{FileLog, NodeId};
+use tests::jobs::{Command, Jobs};
+use tests::nodes::wait_for_warning;
+use tests::wait::eventually;
 use tests::{copy_directory, stop};
 
 use super::disk::add_all;
@@ -81,6 +84,72 @@ pub(crate) async fn unsafe_recovery_from_copy_of_database_keeps_data<E: Engine>(
     let refused = old.start_with::<E, _>(1, site.state(1)).await.unwrap_err().to_string();
     assert!(refused.contains("for a new cluster"), "{refused}");
     assert_continues::<E>(&site).await;
+}
+
+/// A state machine that stores the version of each batch would migrate again after a batch with an older version.
+pub(crate) async fn installed_copy_gets_version_of_its_content<E: Engine>() {
+    let old = Site::new(&[1]).with_version(1);
+    let (node, mut backup) = (old.start::<E>(1).await, Vec::new());
+    eventually("the version is agreed", async || node.propose(Command::Pop).await.is_ok()).await;
+    node.backup(&mut backup).await.unwrap();
+    node.shutdown().await;
+    let (site, new) = new_cluster();
+    let site = site.with_version(1);
+    let (to, state) = ((NodeId(1), site.setup.log(1)), site.state(1));
+    site.probe(1).batch_versions.lock().unwrap().clear();
+    restore_backup::<E, _>("jobs", Cursor::new(backup), &new, to, state).await.unwrap();
+    assert_eq!(*site.probe(1).batch_versions.lock().unwrap(), [1]);
+}
+
+pub(crate) async fn unsafe_recovery_keeps_entries_that_only_database_has<E: Engine>() {
+    let old = Site::new(&[1]);
+    let node = old.start::<E>(1).await;
+    add_all(&node, 0..5).await;
+    node.take_snapshot().await.unwrap();
+    node.shutdown().await;
+    copy_directory(&old.setup.directory(1), &old.setup.directory("short"));
+    let node = old.start::<E>(1).await;
+    add_all(&node, 5..10).await;
+    let applied = node.take_snapshot().await.unwrap();
+    node.shutdown().await;
+    for is_deferred in [false, true] {
+        let config = FileLogConfig::default().confirmed(RecoveryMode::AcceptMoved);
+        let log = FileLog::open_with_config(old.setup.directory("short"), config).unwrap();
+        let ((site, new), survivor) =
+            (new_cluster(), UnsafeRecovery::<E, _>::open("jobs", 1, log).await.unwrap());
+        assert!(survivor.last() < applied);
+        for id in 1..=3 {
+            copy_directory(&old.state_directory(1), &site.state_directory(id));
+            let to = (NodeId(id), site.setup.log(id));
+            if is_deferred {
+                survivor.unsafe_bootstrap_deferred(&new, to, survivor.store()).await.unwrap();
+            } else {
+                survivor.unsafe_bootstrap(&new, to, survivor.store(), site.state(id)).await.unwrap();
+            }
+        }
+        // A stop before the bootstrap must not lose the position of the database.
+        site.start::<E>(1).await.shutdown().await;
+        assert_continues::<E>(&site).await;
+    }
+}
+
+pub(crate) async fn database_lost_or_older_than_checkpoint_comes_from_peer<E: Engine>() {
+    let site = Site::new(&[1, 2, 3]);
+    let (mut nodes, older) = (site.start_all::<E>().await, site.setup.directory("older"));
+    add_all(&nodes[2], 0..5).await;
+    nodes[2].take_snapshot().await.unwrap();
+    copy_directory(&site.state_directory(3), &older);
+    for (count, replacement) in [(10, Some(&older)), (15, None)] {
+        add_all(&nodes[2], count - 5..count).await;
+        nodes[2].take_snapshot().await.unwrap();
+        stop(nodes.pop()).await;
+        fs::remove_dir_all(site.state_directory(3)).unwrap();
+        replacement.inspect(|older| copy_directory(older, &site.state_directory(3)));
+        nodes.push(site.start::<E>(3).await);
+        wait_for_warning(&nodes[2], "before its checkpoint").await;
+        assert!(numbers(&nodes[2]).await.into_iter().eq(0..count));
+    }
+    stop(nodes).await;
 }
 
 pub(crate) async fn service_in_memory_moves_to_disk_by_import<E: Engine>() {

@@ -1,8 +1,11 @@
 //! Timers, members, change streams and the outbox.
 
+use std::io::Cursor;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use quorate::admin::{NewCluster, UnsafeRecovery};
+use quorate::backup::restore_backup;
 use quorate::changes::{ChangeError, ChangePosition, Changes};
 use quorate::config::HostConfig;
 use quorate::engine::Engine;
@@ -161,6 +164,30 @@ pub(crate) async fn members_and_labels_reach_all_replicas_alike<E: Engine>() {
     stop(nodes).await;
 }
 
+pub(crate) async fn unsafe_recovery_replays_same_members<E: Engine>() {
+    let old = Site::new(&[1]);
+    let nodes = [in_memory::<E, true>(&old, 1).await, in_memory::<E, true>(&old, 2).await];
+    wait_for(&nodes[0], |jobs| !jobs.members.is_empty()).await;
+    nodes[0].add_learner(2, "").await.unwrap();
+    let history = wait_for(&nodes[0], |jobs| jobs.members.len() > 1).await.members;
+    stop(nodes).await;
+    let survivor = UnsafeRecovery::<E, _>::open("jobs", 1, old.setup.log(1)).await.unwrap();
+    for is_deferred in [false, true] {
+        let mut site = Site::new(&[1]);
+        site.setup.name = "new";
+        let new = NewCluster { name: "new".to_owned(), members: vec![NodeId(1)] };
+        let to = (NodeId(1), site.setup.log(1));
+        if is_deferred {
+            survivor.unsafe_bootstrap_deferred(&new, to, survivor.store()).await.unwrap();
+        } else {
+            survivor.unsafe_bootstrap(&new, to, survivor.store(), Jobs::<true>::default()).await.unwrap();
+        }
+        let node = in_memory::<E, true>(&site, 1).await;
+        assert_eq!(node.read(Jobs::clone).await.unwrap().members[..history.len()], history);
+        node.shutdown().await;
+    }
+}
+
 pub(crate) async fn new_member_replaying_log_gets_same_members<E: Engine>() {
     let mut site = Site::new(&[1]);
     site.setup.config = site.setup.config.label("zone", "a");
@@ -224,6 +251,35 @@ pub(crate) async fn changes_at_compacted_position_fail_with_first_position<E: En
     assert_eq!((wanted, slow.position()), (ChangePosition::START, ChangePosition::START));
     let mut resumed = node.changes(first);
     while resumed.next().await.unwrap().command != Command::Add(50) {}
+    node.shutdown().await;
+}
+
+pub(crate) async fn changes_at_cursor_from_before_restore_are_refused<E: Engine>() {
+    let (old, mut backup) = (Site::new(&[1]), Vec::new());
+    let node = in_memory::<E, false>(&old, 1).await;
+    node.propose(Command::Add(0)).await.unwrap();
+    let mut changes =
+        node.changes(ChangePosition::after_entry(node.backup(&mut backup).await.unwrap().index));
+    node.propose_batch([1, 2].map(Command::Add)).await.unwrap();
+    assert_eq!(changes.next().await.unwrap().command, Command::Add(1));
+    let cursor = changes.cursor().unwrap();
+    assert_eq!(node.resume_changes(cursor).next().await.unwrap().command, Command::Add(2));
+    node.shutdown().await;
+
+    let mut site = Site::new(&[1]);
+    site.setup.name = "new";
+    let (new, to) =
+        (NewCluster { name: "new".to_owned(), members: vec![NodeId(1)] }, (NodeId(1), site.setup.log(1)));
+    restore_backup::<E, _>("jobs", Cursor::new(backup), &new, to, Jobs::<false>::default()).await.unwrap();
+    let node = in_memory::<E, false>(&site, 1).await;
+    // The log has not reached the position in the first round, and has passed it in the second round.
+    for _ in 0..2 {
+        let refused = node.resume_changes(cursor).next().await;
+        assert_eq!(refused, Err(ChangeError::OtherCluster { cluster: cursor.cluster }));
+        for number in 0..5 {
+            node.propose(Command::Add(number)).await.unwrap();
+        }
+    }
     node.shutdown().await;
 }
 

@@ -35,6 +35,11 @@ impl Site {
         Self { setup, probes: Default::default() }
     }
 
+    /// Makes the programs of all nodes support `version`.
+    pub(crate) fn with_version(self, version: u32) -> Self {
+        Self { probes: std::array::from_fn(|_| Arc::new(Probe { version, ..Probe::default() })), ..self }
+    }
+
     pub(crate) fn probe(&self, id: u64) -> &Probe {
         &self.probes[id as usize - 1]
     }

@@ -240,7 +240,7 @@ impl Drop for BorrowedBuffers {
 ///     type Response = u64;
 ///
 ///     fn apply(&mut self, _at: ApplyContext, add: u64) -> u64 {
-///         self.sum += add;
+///         self.sum = self.sum.saturating_add(add);
 ///         self.commands += 1;
 ///         self.sum
 ///     }

@@ -107,6 +107,39 @@ async fn now_is_log_time() {
     single.assert_rejected(&["ALTER TABLE t ADD COLUMN day AS (date(at))"], "non-deterministic").await;
 }
 
+async fn with_strict_schemas() -> Single {
+    let single = Single::start();
+    single
+        .execute(&["CREATE TABLE t (id INTEGER PRIMARY KEY, at)", "INSERT INTO t VALUES (1, '2999-01-01')"])
+        .await
+        .unwrap();
+    eventually("the version is agreed", async || single.node.upgrade().agreed.machine == 1).await;
+    single
+}
+
+#[tokio::test]
+async fn added_check_with_replaced_function_is_rejected() {
+    let single = with_strict_schemas().await;
+    for check in ["at > datetime('now')", "at > CURRENT_TIMESTAMP", "RANDOM() NOT NULL"] {
+        single
+            .assert_rejected(&[&format!("ALTER TABLE t ADD CONSTRAINT c CHECK ({check})")], "not authorized")
+            .await;
+    }
+    single.execute(&["ALTER TABLE t ADD CONSTRAINT c CHECK (length(at) = 10)"]).await.unwrap();
+    single
+        .execute(&["CREATE TABLE u (at CHECK (at > datetime('now')), b)", "ALTER TABLE u RENAME b TO c"])
+        .await
+        .unwrap();
+    single.execute(&["ALTER TABLE u ADD d DEFAULT 1", "ALTER TABLE u DROP c", "DROP TABLE u"]).await.unwrap();
+}
+
+#[tokio::test]
+async fn index_of_quoted_name_before_its_column_is_rejected() {
+    let single = with_strict_schemas().await;
+    single.assert_rejected(&[r#"CREATE INDEX "by_email" ON "t" ("email")"#], "no such column").await;
+    single.execute(&[r#"ALTER TABLE "t" ADD "email""#, r#"UPDATE "t" SET "email" = 'a'"#]).await.unwrap();
+}
+
 #[tokio::test]
 async fn state_outside_of_replicated_tables_is_denied() {
     let single = Single::start();

@@ -161,7 +161,7 @@ impl Cluster {
             let (code, body) = self.page(id, &from).await;
             assert_eq!(code, 200, "{body}");
             let page: Json = serde_json::from_str(&body).unwrap();
-            page["next"].as_str().unwrap().clone_into(&mut from);
+            page["cursor"].as_str().unwrap().clone_into(&mut from);
             for (number, change) in page["changes"].as_array().unwrap().iter().enumerate() {
                 if number == 40 {
                     change["position"].as_str().unwrap().clone_into(&mut from);

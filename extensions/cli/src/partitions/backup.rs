@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::Path;
 
 use futures::future::join;
-use quorate_partitions::backup::{Error, Summary};
+use quorate_partitions::backup::{Error, Restored, Summary};
 use serde_json::json;
 use tokio::fs::File;
 use tokio::io::duplex;
@@ -53,12 +53,12 @@ pub(super) async fn restore(cluster: &Cluster<'_>, file: &Path, should_abort: bo
     let mut from = open_repeatable(file).await?;
     let summary = verify(&mut from, file).await?;
     let result = match (cluster.table().await?, should_abort) {
-        (Some(table), false) => table.restore_verified(&summary, from).await,
-        (None, false) => cluster.admin.restore(&summary, from).await,
-        (Some(table), true) => table.abort_restore(&summary).await,
-        (None, true) => cluster.admin.abort_restore(&summary).await,
+        (Some(table), false) => table.restore_with_outcome(&summary, from).await.map(Some),
+        (None, false) => cluster.admin.restore_with_outcome(&summary, from).await.map(Some),
+        (Some(table), true) => table.abort_restore(&summary).await.map(|()| None),
+        (None, true) => cluster.admin.abort_restore(&summary).await.map(|()| None),
     };
-    result.map_err(|error| match error {
+    let restored = result.map_err(|error| match error {
         Error::Incomplete { .. } => Failure::after_change(format!(
             "{error}\nRun the command again, or add --abort to empty the cluster."
         )),
@@ -68,7 +68,13 @@ pub(super) async fn restore(cluster: &Cluster<'_>, file: &Path, should_abort: bo
         return cluster
             .print_done("No restore of this backup is in progress. The partitions have none of its data.");
     }
-    let done = if cluster.options.json { "" } else { "The backup is restored, and all partitions serve.\n" };
+    let done = match restored {
+        _ if cluster.options.json => "",
+        Some(Restored::Earlier) => {
+            "Nothing was loaded: this backup was restored earlier, and the writes since then are kept.\n"
+        }
+        _ => "The backup is restored, and all partitions serve.\n",
+    };
     print(&(description(&summary, file, cluster.options) + done)).map_err(Failure::after_change)
 }
 

@@ -14,7 +14,7 @@ use crate::admin::PartitionsAdmin;
 use crate::admin::protocol::{AdminRequest, ImportStep};
 use crate::backup::format::Record;
 use crate::backup::restore::{Records, for_each};
-use crate::backup::{Error, Summary};
+use crate::backup::{Error, Restored, Summary};
 use crate::mutation::mutated;
 use crate::span::Span;
 
@@ -36,9 +36,10 @@ impl<'a> ImageRestore<'a> {
         Ok(Self { admin, summary })
     }
 
-    pub(super) async fn run(&self, backup: impl AsyncRead + AsyncSeek + Unpin) -> Result<(), Error> {
+    pub(super) async fn run(&self, backup: impl AsyncRead + AsyncSeek + Unpin) -> Result<Restored, Error> {
         let (records, spans) = (Records::open(self.summary, backup).await?, self.admin.spans().await?);
-        if !self.fence_first(&spans, ImportStep::Begin).await.map_err(refusal)? {
+        let was_loaded = self.fence_first(&spans, ImportStep::Begin).await.map_err(refusal)?;
+        if !was_loaded {
             if let Err(error) = self.prepare(&spans).await {
                 let is_undone = !error.may_have_happened() && self.abort().await.is_ok();
                 return Err(if is_undone { error } else { Error::incomplete(error) });
@@ -48,7 +49,8 @@ impl<'a> ImageRestore<'a> {
                 return Err(Error::incomplete("another caller has aborted the restore"));
             }
         }
-        self.fence_all(ImportStep::Open).await.map_err(Error::incomplete)
+        self.fence_all(ImportStep::Open).await.map_err(Error::incomplete)?;
+        Ok(if was_loaded { Restored::Earlier } else { Restored::Now })
     }
 
     pub(super) async fn abort(&self) -> Result<(), Error> {

@@ -6,7 +6,7 @@ use crate::admin::PartitionsAdmin;
 use crate::admin::protocol::AdminRequest;
 use crate::backup::format::{Header, Record, Writer};
 use crate::backup::image_restore::ImageRestore;
-use crate::backup::{Error, Summary};
+use crate::backup::{Error, Restored, Summary};
 use crate::export::Export;
 use crate::handle::Partitions;
 use crate::partition::Partition;
@@ -81,6 +81,18 @@ impl PartitionsAdmin {
         summary: &Summary,
         backup: impl AsyncRead + AsyncSeek + Unpin,
     ) -> Result<(), Error> {
+        self.restore_with_outcome(summary, backup).await.map(drop)
+    }
+
+    /// Restores a backup like [`restore`](Self::restore), and returns whether an earlier call had restored it already.
+    ///
+    /// # Errors
+    /// As for [`restore`](Self::restore).
+    pub async fn restore_with_outcome(
+        &self,
+        summary: &Summary,
+        backup: impl AsyncRead + AsyncSeek + Unpin,
+    ) -> Result<Restored, Error> {
         ImageRestore::new(self, summary).await?.run(backup).await
     }
 

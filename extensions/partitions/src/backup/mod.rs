@@ -24,6 +24,7 @@ use tokio::io::AsyncRead;
 pub use self::format::{Header, Reader, Record, Writer};
 #[doc(hidden)]
 pub use self::restore::Records;
+pub use self::restore::Restored;
 use crate::span::Span;
 
 /// The description of a complete backup. Its `Display` output is meant for operators.

@@ -17,6 +17,16 @@ use crate::span::Span;
 /// Maximum number of partitions that a restore changes concurrently.
 const CONCURRENCY_MAX: usize = 16;
 
+/// What a successful restore has done.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Restored {
+    /// The call has loaded the backup.
+    Now,
+    /// An earlier call had loaded the backup, so this call has loaded nothing. Clients may have changed the data since.
+    Earlier,
+}
+
 /// The records of a verified backup, without superseded images.
 #[derive(Debug)]
 pub struct Records<'a, R> {
@@ -80,12 +90,19 @@ impl PartitionsAdmin {
         )))
     }
 
-    /// Splits the ranges at the boundaries of a backup. Does nothing with hash partitions.
+    /// Splits the ranges at the boundaries of a backup, and spreads the partitions over all hosts. A split stays on the hosts of its
+    /// range, and these may not have room for the whole backup.
     ///
     /// # Errors
-    /// The errors of [`split`](Self::split).
+    /// The errors of [`split`](Self::split), [`plan`](Self::plan) and [`run`](Self::run).
     #[doc(hidden)]
     pub async fn split_like(&self, backup: &Summary) -> Result<(), crate::Error> {
+        self.split_at_boundaries(backup).await?;
+        let plan = self.plan().await?;
+        if plan.moves().is_empty() { Ok(()) } else { self.run(&plan).await }
+    }
+
+    async fn split_at_boundaries(&self, backup: &Summary) -> Result<(), crate::Error> {
         let cuts = missing_cuts(&backup.spans, &self.spans().await?);
         // A range has 1 split at a time, but its halves split concurrently. So the middle cut of each part comes first.
         let mut parts: Vec<&[Key]> = vec![&cuts[..]];

@@ -12,8 +12,11 @@ use crate::error::Error;
 use crate::map::Map;
 use crate::map::change::Change;
 
-/// The version of the map's state machine in this program. Every host is a member of group 0, so the agreed version holds for the whole cluster.
-pub(crate) const VERSION: u32 = 1;
+/// The version of the map's state machine in release 0.1.2. Every host is a member of group 0, so an agreed version holds for the whole
+/// cluster.
+pub(crate) const UPGRADED_VERSION: u32 = 1;
+/// The version of this program. From this version on, all frames between hosts have a lineage.
+pub(crate) const VERSION: u32 = 2;
 
 #[cfg(test)]
 thread_local! {
@@ -24,28 +27,56 @@ thread_local! {
 /// The newest map that a host has seen. Not a `watch` channel, because that wakes waiters in an order that a simulation cannot reproduce.
 #[derive(Default)]
 pub(crate) struct LatestMap {
-    map: RwLock<Arc<Map>>,
+    published: RwLock<Published>,
     /// The version that all members of group 0 have agreed on.
     version: AtomicU32,
     changed: Notify,
 }
 
+#[derive(Default)]
+struct Published {
+    map: Arc<Map>,
+    /// Whether the map comes from this host's own log, and not only from another host.
+    is_own: bool,
+}
+
 impl LatestMap {
     pub(crate) fn get(&self) -> Arc<Map> {
-        self.map.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.published.read().unwrap_or_else(PoisonError::into_inner).map.clone()
     }
 
-    /// Returns true once all hosts have agreed on [`VERSION`].
+    /// Returns the newest map, if this host's own log has reached that map.
+    pub(crate) fn own(&self) -> Option<Arc<Map>> {
+        let published = self.published.read().unwrap_or_else(PoisonError::into_inner);
+        published.is_own.then(|| published.map.clone())
+    }
+
+    /// Returns the version that all hosts have agreed on.
+    pub(crate) fn version(&self) -> u32 {
+        self.version.load(Ordering::Acquire)
+    }
+
+    /// Returns true once all hosts have agreed on [`UPGRADED_VERSION`].
     pub(crate) fn is_upgraded(&self) -> bool {
-        self.version.load(Ordering::Acquire) >= VERSION
+        self.version() >= UPGRADED_VERSION
     }
 
-    /// Publishes a committed map, if it is newer than the current map.
+    /// Returns true once all hosts have agreed on a version with lineages.
+    pub(crate) fn has_lineages(&self) -> bool {
+        self.version() >= VERSION
+    }
+
+    /// Publishes a committed map that this host's log may lack, if it is newer than the current map.
     pub(crate) fn offer(&self, map: Arc<Map>) {
-        let mut latest = self.map.write().unwrap_or_else(PoisonError::into_inner);
-        if map.epoch() > latest.epoch() {
-            *latest = map;
-            drop(latest);
+        self.publish(Published { map, is_own: false });
+    }
+
+    fn publish(&self, new: Published) {
+        let mut published = self.published.write().unwrap_or_else(PoisonError::into_inner);
+        let rank = |it: &Published| (it.map.epoch(), it.is_own);
+        if new.map.epoch() > 0 && rank(&new) > rank(&published) {
+            *published = new;
+            drop(published);
             self.wake();
         }
     }
@@ -53,7 +84,7 @@ impl LatestMap {
     /// Restores an older map, as if no newer map had arrived.
     #[cfg(test)]
     pub(crate) fn rewind(&self, map: Arc<Map>) {
-        *self.map.write().unwrap_or_else(PoisonError::into_inner) = map;
+        *self.published.write().unwrap_or_else(PoisonError::into_inner) = Published { map, is_own: false };
     }
 
     /// Returns a future that completes after any change that follows this call, however late it is first polled.
@@ -70,11 +101,17 @@ impl LatestMap {
 pub(crate) struct MapMachine {
     map: Arc<Map>,
     latest: Arc<LatestMap>,
+    /// The version that this replica reports to the other members.
+    version: u32,
 }
 
 impl MapMachine {
-    pub(crate) const fn new(map: Arc<Map>, latest: Arc<LatestMap>) -> Self {
-        Self { map, latest }
+    pub(crate) const fn new(map: Arc<Map>, latest: Arc<LatestMap>, version: u32) -> Self {
+        Self { map, latest, version }
+    }
+
+    fn publish(&self) {
+        self.latest.publish(Published { map: self.map.clone(), is_own: true });
     }
 
     /// Returns the epoch of the map in this replica. A map from another host may be newer.
@@ -100,7 +137,7 @@ impl StateMachine for MapMachine {
     ) -> Result<(), Failure> {
         let responses = changes.map(|change| change.map(|(at, change)| self.apply(at, change)));
         let responses = responses.collect::<Result<Vec<_>, _>>()?;
-        self.latest.offer(self.map.clone());
+        self.publish();
         responses.into_iter().for_each(reply);
         Ok(())
     }
@@ -111,7 +148,7 @@ impl StateMachine for MapMachine {
 
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
         self.map = Arc::new(SerdeSnapshot::read_from(from)?);
-        self.latest.offer(self.map.clone());
+        self.publish();
         Ok(())
     }
 
@@ -128,7 +165,7 @@ impl StateMachine for MapMachine {
         if RUNS_RELEASE.get() {
             return 0;
         }
-        VERSION
+        self.version
     }
 
     fn version_needed(change: &Change) -> u32 {

@@ -8,7 +8,7 @@ use crate::context::HostContext;
 use crate::error::Error;
 use crate::map::Map;
 use crate::map::change::Change;
-use crate::map::machine::VERSION;
+use crate::map::machine::UPGRADED_VERSION;
 use crate::map::placement::Placement;
 use crate::mutation::mutated;
 use crate::reconciler::take_step;
@@ -52,7 +52,7 @@ pub(super) async fn reconcile(context: &HostContext, group: GroupId, replica: &A
         if group == GroupId::ZERO
             && map.generation() > 0
             && members.members().count() == 1
-            && replica.upgrade().agreed.machine < VERSION
+            && replica.upgrade().agreed.machine < UPGRADED_VERSION
         {
             return Err(Error::unavailable("the recovered map has not agreed on its version yet"));
         }

@@ -3,6 +3,7 @@
 //! A call is resent with the same id until a response arrives. The receiving host deduplicates commands.
 
 pub(crate) mod dedup;
+pub(crate) mod identity;
 pub(crate) mod message;
 pub(crate) mod procedure;
 #[cfg(test)]
@@ -10,7 +11,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,6 +21,7 @@ use consensus_api::{
 use tokio::sync::oneshot;
 
 use crate::error::Error;
+use crate::rpc::identity::{IdentityCheck, PREFIX_BYTES, Verdict};
 use crate::rpc::message::{CallId, Head, Incarnation, Kind, Presence};
 use crate::timer::{sleep_until, unless};
 
@@ -32,6 +34,7 @@ pub(crate) struct Rpc {
     probe_timeout: Duration,
     /// The transport channel; `None` after `close`.
     channel: Mutex<Option<Box<dyn Transport>>>,
+    pub(crate) identity: Arc<IdentityCheck>,
     frame_bytes_max: usize,
     incarnation: Incarnation,
     /// The index of the map log entry that recorded this start. It identifies this host in commands to hosts of release 0.1.1.
@@ -69,16 +72,18 @@ impl Drop for Waiting<'_> {
 impl Rpc {
     pub(crate) fn new(
         channel: impl Transport,
+        identity: Arc<IdentityCheck>,
         clock: Arc<dyn Clock>,
         probe_timeout: Duration,
         random: u64,
     ) -> Self {
-        let frame_bytes_max = channel.frame_bytes_max();
+        let frame_bytes_max = channel.frame_bytes_max().saturating_sub(PREFIX_BYTES);
         let channel = Mutex::new(Some(Box::new(channel) as Box<dyn Transport>));
         Self {
             clock,
             probe_timeout,
             channel,
+            identity,
             frame_bytes_max,
             incarnation: Incarnation::random(random),
             recorded_incarnation: OnceLock::new(),
@@ -110,11 +115,33 @@ impl Rpc {
     }
 
     pub(crate) fn send(&self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
+        self.send_as_is(to, lane, self.identity.add_lineage(frame))
+    }
+
+    fn send_as_is(&self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
         self.channel().as_mut().ok_or(SendError::Unreachable)?.send(to, lane, frame)
     }
 
-    pub(crate) fn poll_arrival(&self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
-        self.channel().as_mut().map_or(Poll::Pending, |channel| channel.poll_arrival(cx))
+    /// Polls for the next event. Returns `None` for a frame that the [`IdentityCheck`] does not accept.
+    pub(crate) fn poll_arrival(&self, cx: &mut Context<'_>) -> Poll<Option<TransportEvent>> {
+        let event = ready!(self.channel().as_mut().map_or(Poll::Pending, |channel| channel.poll_arrival(cx)));
+        // If a hello is lost, the next frame of its receiver causes another hello.
+        let greet = |host, hello| _ = self.send_as_is(host, Lane::Control, hello);
+        Poll::Ready(match event {
+            TransportEvent::Frame { from, frame } => match self.identity.check(from, frame) {
+                Verdict::Accept(frame) => Some(TransportEvent::Frame { from, frame }),
+                Verdict::Drop => None,
+                Verdict::Greet(hello) => {
+                    greet(from, hello);
+                    None
+                }
+            },
+            TransportEvent::Connected(host) => {
+                self.identity.connected(host).into_iter().for_each(|hello| greet(host, hello));
+                Some(event)
+            }
+            _ => Some(event),
+        })
     }
 
     /// Delivers a response to its call, if the call is still pending.
@@ -187,7 +214,12 @@ impl Rpc {
         if !matches!(kind, Kind::Procedure(_)) {
             self.calls().contacts.insert(to, (self.clock.now(), None));
         }
-        let reason = format!("host {to} does not respond");
+        let problem = if self.identity.is_foreign(to) {
+            "belongs to another cluster of this name"
+        } else {
+            "does not respond"
+        };
+        let reason = format!("host {to} {problem}");
         Err(if kind.is_command() { Error::unknown(reason) } else { Error::unavailable(reason) })
     }
 

@@ -226,7 +226,7 @@ impl<S: Partition> Database<Shard<S>> for Handle<S> {
     fn export(&self) -> Result<ExportFn, Failure> {
         self.call(|own, user| {
             let buckets = (0..BUCKETS).filter(|_| !own.responses.times().is_unused());
-            self.0.disk.export_with(&user.view(), own.records(buckets))
+            self.0.disk.export_with(&user.view(), own.version, own.records(buckets))
         })
     }
 

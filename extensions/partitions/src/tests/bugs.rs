@@ -9,7 +9,7 @@ use super::storages::{self, Disk, Memory};
 use super::world::TestEngine::{MultiPaxos, Raft};
 use super::world::Violations;
 use super::{balancing, reports, scripted};
-use super::{recovery, restarts};
+use super::{old_disks, recovery, restarts};
 use crate::{mutation, planner};
 
 /// A bug, the property that it violates, and the script that exposes it.
@@ -46,6 +46,8 @@ const BUGS: &[Bug] = &[
     ("replica-manager/survivor-without-its-tail", properties::ONCE, || recovery::map_without_split(Raft)),
     ("replica-manager/survivor-without-its-tail", properties::ONCE, || recovery::map_without_split(MultiPaxos)),
     ("gossip/serves-before-asking", properties::FENCED, || recovery::returning_hosts(Raft)),
+    ("rpc/any-lineage", properties::FENCED, || old_disks::moved_cluster(Raft)),
+    ("rpc/any-lineage", properties::FENCED, || old_disks::recovered_cluster(Raft)),
     ("recovery/least-advanced-survivor", properties::SURVIVES, || recovery::two_survivors(Raft)),
     ("recovery/stale-ranges-trusted", properties::CONVERGES, || recovery::map_without_split(Raft)),
     ("recovery/unknown-group-dropped", properties::ONCE, || recovery::map_without_split(Raft)),

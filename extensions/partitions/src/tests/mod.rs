@@ -12,6 +12,7 @@ mod disasters;
 mod files;
 mod hosts;
 mod nemesis;
+mod old_disks;
 pub(crate) mod properties;
 mod recovery;
 mod redundancy;

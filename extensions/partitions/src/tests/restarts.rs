@@ -46,6 +46,19 @@ pub(super) fn restart_with_stale_map(engine: TestEngine) -> Violations {
     world.finish()
 }
 
+#[test]
+fn map_from_another_host_removes_no_log() {
+    let mut world = World::filled(Raft, 45, ClusterSpec::quiet(5));
+    let group = world.group_of("a");
+    world.move_partition("a", &[(3, 4)]);
+    world.with_stale_map_log(4, async move |actor| actor.partitions.move_replica(group, 4, 5).await);
+    world.sim.run_for(2 * SECOND);
+    assert_eq!(world.map(4), world.map(1));
+    assert!(world.sim.app(4).unwrap().host.groups().contains(&group));
+    world.end_stale_map_log(4);
+    assert_no_violation("Raft", world.finish());
+}
+
 /// Each host is stopped as soon as the previous host has caught up. Host 3 was down during the last steps of each split.
 fn rolling_restart(engine: TestEngine) -> Violations {
     let mut world = World::filled(engine, 42, ClusterSpec::quiet(3));

@@ -290,7 +290,7 @@ impl Coordinator {
             Reply::Decided(Verdict::Forgotten { .. }) => Error::Forgotten { name },
             Reply::ClockAhead(refused) => self.clock_error(refused),
             Reply::Refused(refusal) => Error::of_refusal(refusal, name.created_at),
-            Reply::Done | Reply::Prepared(_) | Reply::Queued(_) => Error::unexpected(),
+            Reply::Done | Reply::Prepared(_) | Reply::Queued(_) | Reply::Loaded(_) => Error::unexpected(),
         }
     }
 

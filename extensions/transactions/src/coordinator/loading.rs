@@ -1,5 +1,7 @@
 //! The commands of a bulk load.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use consensus_api::Time;
 use futures::future::try_join_all;
@@ -8,7 +10,7 @@ use quorate_partitions::KeyRange;
 
 use crate::coordinator::{ByGroup, Coordinator};
 use crate::error::Error;
-use crate::protocol::{Keys, LoadAction, Step, TRANSACTION_BYTES_MAX};
+use crate::protocol::{Keys, LoadAction, Refusal, Reply, Step, TRANSACTION_BYTES_MAX};
 use crate::range::RangePart;
 use crate::time::HybridTime;
 
@@ -18,6 +20,8 @@ const COMMANDS_IN_FLIGHT_MAX: usize = 16;
 const ENTRY_BYTES: usize = 128;
 
 type Entries = Vec<(Bytes, Bytes)>;
+/// The routing keys of each partition, with its number of loaded keys. The number is `None` if the partition has finished the load.
+type Counts = BTreeMap<Keys, Option<u64>>;
 
 impl Coordinator {
     pub(crate) async fn begin_load(&self, id: u64, timestamp: HybridTime) -> Result<(), Error> {
@@ -36,7 +40,7 @@ impl Coordinator {
         // The check keeps the empty partitions of a table that is in use from being stopped, and their clocks from being moved.
         let all = KeyRange::all();
         self.for_all_parts(&all, deadline, send(|_| LoadAction::Check)).await?;
-        let begun = self.for_all_parts(&all, deadline, send(LoadAction::Begin)).await;
+        let begun = self.for_all_parts(&all, deadline, send(LoadAction::BeginAndExpire)).await;
         match &begun {
             Ok(_) => self.observe_time(timestamp),
             Err(Error::Refused { .. }) => self.abort_load(id).await?,
@@ -57,6 +61,50 @@ impl Coordinator {
         let send =
             |RangePart { keys, .. }| self.execute(Step::Load { keys, id, action: action.clone() }, deadline);
         self.for_all_parts(&KeyRange::all(), deadline, send).await.map(drop)
+    }
+
+    /// Returns true if all partitions have finished the load.
+    pub(crate) async fn is_load_finished(&self, id: u64) -> Result<bool, Error> {
+        Ok(self.count_load(id).await?.values().all(Option::is_none))
+    }
+
+    async fn count_load(&self, id: u64) -> Result<Counts, Error> {
+        let deadline = self.deadline();
+        let count = |RangePart { keys, .. }| async move {
+            let step = Step::Load { keys: keys.clone(), id, action: LoadAction::Count };
+            match self.reply_to(step, self.config.limits(), deadline).await? {
+                Reply::Loaded(count) => Ok((keys, count)),
+                _ => Err(Error::unexpected()),
+            }
+        };
+        Ok(self.for_all_parts(&KeyRange::all(), deadline, count).await?.into_iter().collect())
+    }
+
+    /// Finishes a load whose entries this caller has written, unless the partitions lack some of the `expected` keys. Another caller may
+    /// have aborted the load, and begun it again.
+    pub(crate) async fn finish_load_with(&self, id: u64, expected: u64) -> Result<(), Error> {
+        let counts = self.count_load(id).await?;
+        // Once a partition has finished, no abort succeeds, and clients change the number of keys.
+        if let Some(loaded) =
+            counts.values().copied().sum::<Option<u64>>().filter(|loaded| *loaded != expected)
+        {
+            let reason = format!(
+                "the table has {loaded} of the {expected} keys, because another caller has aborted the load"
+            );
+            return Err(Error::Refused { reason });
+        }
+        let (counts, deadline) = (&counts, self.deadline());
+        let finish = |RangePart { keys, .. }| async move {
+            match counts.get(&keys) {
+                Some(Some(count)) => {
+                    self.execute(Step::Load { keys, id, action: LoadAction::FinishWith(*count) }, deadline)
+                        .await
+                }
+                Some(None) => Ok(()),
+                None => Err(Error::of_refusal(Refusal::LoadChanged, HybridTime::ZERO)),
+            }
+        };
+        self.for_all_parts(&KeyRange::all(), deadline, finish).await.map(drop)
     }
 
     pub(crate) async fn write_load(&self, id: u64, entries: Entries) -> Result<(), Error> {

@@ -149,8 +149,10 @@ impl Coordinator {
         let HeldKey { key, holder } = held_key;
         let finish = Resolution::Finish { attempt: holder, keys: [key.clone()].into(), committed };
         let deadline = self.deadline();
+        // This step changes nothing, and makes a host demand the permission to administer.
+        let step = Step::ExpireTickets { key, before: 0 };
         let send = || async {
-            let sent = self.send_with(finish.clone().into(), Step::Collect(key.clone()), deadline).await;
+            let sent = self.send_with(finish.clone().into(), step.clone(), deadline).await;
             sent.map(drop).map_err(Error::of_route)
         };
         self.retry(deadline, send).await

@@ -203,13 +203,20 @@ impl Coordinator {
     }
 
     async fn execute_with(&self, step: Step, limits: Limits, deadline: Time) -> Result<(), Error> {
+        match self.reply_to(step, limits, deadline).await? {
+            Reply::Done => Ok(()),
+            _ => Err(Error::unexpected()),
+        }
+    }
+
+    /// Proposes an idempotent step, and converts a rejection into an error.
+    async fn reply_to(&self, step: Step, limits: Limits, deadline: Time) -> Result<Reply, Error> {
         let timestamp = step.time();
         let command = Command { limits, resolutions: Vec::new(), step };
         match self.propose(command, deadline).await.map_err(Error::of_route)? {
-            Reply::Done => Ok(()),
             Reply::ClockAhead(refused) => Err(self.clock_error(refused)),
             Reply::Refused(refusal) => Err(Error::of_refusal(refusal, timestamp)),
-            _ => Err(Error::unexpected()),
+            reply => Ok(reply),
         }
     }
 

@@ -162,7 +162,9 @@ impl Step {
             Self::Abort(Attempt { name, .. }) | Self::Withdraw(name) => name.created_at,
             Self::Close { moment, .. }
             | Self::Hold { moment, .. }
-            | Self::Load { action: LoadAction::Begin(moment), .. } => *moment,
+            | Self::Load { action: LoadAction::Begin(moment) | LoadAction::BeginAndExpire(moment), .. } => {
+                *moment
+            }
             Self::Collect(_)
             | Self::Queue { .. }
             | Self::ExpireTickets { .. }
@@ -212,8 +214,8 @@ impl Step {
             | Self::Queue { .. }
             | Self::ExpireTickets { .. }
             | Self::Hold { .. }
-            | Self::Alarm { .. }
-            | Self::Load { .. } => 1,
+            | Self::Alarm { .. } => 1,
+            Self::Load { action, .. } => action.version(),
         }
     }
 }
@@ -242,6 +244,8 @@ pub enum Reply {
     Queued(Place),
     /// The command had no effect.
     Refused(Refusal),
+    /// The number of keys that the bulk load has written here. `None` once the tablet has finished the load.
+    Loaded(Option<u64>),
 }
 
 /// A key, and an attempt that has locked it.

@@ -1,4 +1,4 @@
-//! The types within the commands, queries and responses that version 1 of the tablet has added. Commands are stored in logs: add variants
+//! The types within the commands, queries and responses that versions 1 and 2 of the tablet have added. Commands are stored in logs: add variants
 //! at the end, and change nothing else.
 
 use std::collections::BTreeMap;
@@ -99,6 +99,24 @@ pub(crate) enum LoadAction {
     CheckAbort,
     /// Removes the loaded keys, and serves again.
     Abort,
+    /// A `Begin` that also expires the transaction names up to the timestamp. This action and all later actions need version 2.
+    BeginAndExpire(HybridTime),
+    /// Changes nothing, and returns the number of loaded keys.
+    Count,
+    /// A `Finish` that is rejected unless the tablet has this number of keys.
+    FinishWith(u64),
+}
+
+impl LoadAction {
+    /// Returns the version of the tablet that introduced the action.
+    pub(crate) const fn version(&self) -> u32 {
+        match self {
+            Self::Check | Self::Begin(_) | Self::Write(_) | Self::Finish | Self::CheckAbort | Self::Abort => {
+                1
+            }
+            Self::BeginAndExpire(_) | Self::Count | Self::FinishWith(_) => 2,
+        }
+    }
 }
 
 /// A period of log time after which a hold or an alarm ends unless it is renewed.
@@ -134,6 +152,8 @@ pub enum Refusal {
     NoSuchLoad,
     /// The bulk load cannot be aborted any more.
     LoadFinished,
+    /// The keys of the bulk load have changed since they were counted.
+    LoadChanged,
 }
 
 /// A request for the first rows of a range.

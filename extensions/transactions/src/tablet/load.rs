@@ -26,7 +26,20 @@ impl Tablet {
         match (action, self.load.filter(|load| load.id == id)) {
             (LoadAction::Check, None) => self.check_loadable()?,
             (LoadAction::Begin(timestamp), None) => self.begin_load(id, timestamp, limits)?,
-            (LoadAction::Write(_) | LoadAction::Finish, None) => {
+            (LoadAction::BeginAndExpire(timestamp), load) => {
+                if load.is_none() {
+                    self.begin_load(id, timestamp, limits)?;
+                }
+                // The data has the effects of the transactions up to `timestamp`, but their outcomes are lost.
+                self.outcomes.expire_names(timestamp.min(self.clock.last()));
+            }
+            (LoadAction::Count, Some(load)) => {
+                return Ok(Reply::Loaded((!load.is_finished).then(|| self.versions.key_count() as u64)));
+            }
+            (
+                LoadAction::Write(_) | LoadAction::Finish | LoadAction::Count | LoadAction::FinishWith(_),
+                None,
+            ) => {
                 return Err(Reply::Refused(Refusal::NoSuchLoad));
             }
             (LoadAction::CheckAbort | LoadAction::Abort, Some(Load { is_finished: true, .. })) => {
@@ -40,7 +53,12 @@ impl Tablet {
                 self.check_alarms()?;
                 entries.into_iter().for_each(|(key, value)| self.versions.load(key, value, time));
             }
-            (LoadAction::Finish, Some(load)) => self.load = Some(Load { is_finished: true, ..load }),
+            (LoadAction::FinishWith(count), Some(_)) if count != self.versions.key_count() as u64 => {
+                return Err(Reply::Refused(Refusal::LoadChanged));
+            }
+            (LoadAction::Finish | LoadAction::FinishWith(_), Some(load)) => {
+                self.load = Some(Load { is_finished: true, ..load });
+            }
             (LoadAction::Abort, Some(Load { time, .. })) => {
                 self.versions.reset(time, &mut self.holds);
                 self.load = None;

@@ -303,7 +303,7 @@ impl StateMachine for Tablet {
     }
 
     fn machine_version(&self) -> u32 {
-        1
+        2
     }
 
     fn version_needed(command: &Command) -> u32 {

@@ -55,6 +55,11 @@ impl Outcomes {
         self.verdict_of_name(&attempt.name).or_else(|| self.ended.get(attempt).map(|_| Verdict::Aborted))
     }
 
+    /// Expires the names that were created up to `time`, and have no record here.
+    pub(super) fn expire_names(&mut self, time: HybridTime) {
+        self.floor = self.floor.max(time.next());
+    }
+
     pub(super) const fn bytes(&self) -> u64 {
         self.bytes
     }

@@ -11,7 +11,7 @@ use super::Tablet;
 use crate::name::{Attempt, TransactionName};
 use crate::protocol::{
     Access, Answer, Command, Conditions, HeldKey, Keys, Leftovers, Limits, LoadAction, Query, QueueAction,
-    Reply, Resolution, Row, Step, TRANSACTION_BYTES_MAX, TicketUse, Verdict, Write,
+    Refusal, Reply, Resolution, Row, Step, TRANSACTION_BYTES_MAX, TicketUse, Verdict, Write,
 };
 use crate::range::RangePart;
 use crate::time::HybridTime;
@@ -467,6 +467,24 @@ fn split_key_halves_current_data_whatever_the_history() {
     assert_eq!(log.tablet.split_key(), Some("20".into()));
     let upper = log.tablet.split_off(b"20");
     assert_eq!([log.tablet.size_bytes(), upper.size_bytes()], [Some(20 * 167); 2]);
+}
+
+#[test]
+fn load_actions_of_version_2_keep_encoding_and_check_count() {
+    let mut log = Log::new();
+    let mut load = |action| log.step(Step::Load { keys: Keys::from([bytes("a")]), id: 5, action });
+    load(LoadAction::BeginAndExpire(at(NOON)));
+    load(LoadAction::Write(vec![(bytes("a"), bytes("1"))]));
+    assert_eq!(load(LoadAction::FinishWith(2)), Reply::Refused(Refusal::LoadChanged));
+    assert_eq!(load(LoadAction::Count), Reply::Loaded(Some(1)));
+    assert_eq!(load(LoadAction::FinishWith(1)), Reply::Done);
+    assert_eq!(load(LoadAction::Count), Reply::Loaded(None));
+    let actions =
+        [LoadAction::BeginAndExpire(HybridTime::ZERO), LoadAction::Count, LoadAction::FinishWith(0)];
+    assert_eq!(
+        actions.map(|action| (action.version(), action.into_bytes().unwrap()[0])),
+        [(2, 6), (2, 7), (2, 8)]
+    );
 }
 
 /// Returns a tablet with data in every part of the state of version 1, and a command of each kind that version 1 has added.

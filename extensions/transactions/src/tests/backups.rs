@@ -4,13 +4,14 @@ use std::io::Cursor;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::executor::block_on;
 use futures::future::join;
-use quorate_partitions::backup::{Error, Reader, Record, Summary};
+use quorate_partitions::backup::{Error, Reader, Record, Restored, Summary};
 use testkit::hosts::Process;
 use tokio::io::{AsyncReadExt, duplex};
 
-use super::clients::{ClientState, KEYS, Plan, lists_of_entries};
+use super::clients::{ClientState, KEYS, Plan, key, lists_of_entries};
 use super::history::{Lists, Operation, Response, Violation};
 use super::world::{App, Backend, HOSTS, Scenario, World};
 use super::{more_seeds, scenario};
@@ -111,7 +112,7 @@ fn backups_under_random_faults_keep_properties() {
     assert!(backups > 0);
 }
 
-fn restore(world: &mut World, summary: &Summary, bytes: &[u8]) -> Result<(), Error> {
+fn restore(world: &mut World, summary: &Summary, bytes: &[u8]) -> Result<Restored, Error> {
     let (summary, bytes) = (summary.clone(), Cursor::new(bytes.to_vec()));
     world.on(2, async move |app| {
         app.table.restore_through(&app.partitions.unwrap().admin(), &summary, bytes).await
@@ -142,11 +143,34 @@ fn restore_interrupted_serves_nothing_and_keeps_data_when_repeated() {
         let interrupted = restore(&mut target, &summary, &bytes[..bytes.len() - 1]);
         assert!(matches!(interrupted, Err(Error::Incomplete { .. })), "{interrupted:?}");
         assert!(matches!(target.read(3, [0]), Err(crate::Error::Unavailable { .. })));
-        restore(&mut target, &summary, &bytes).unwrap();
+        assert_eq!(restore(&mut target, &summary, &bytes).unwrap(), Restored::Now);
         assert_eq!(target.read(3, 0..KEYS).unwrap(), lists_in(&bytes));
         assert_eq!(target.on(2, async |app| app.partitions.unwrap().map().partitions().len()), 4);
+        let plan = target.on(2, async |app| app.partitions.unwrap().plan().await.unwrap());
+        assert_eq!(plan.moves(), [], "the restore has spread the partitions");
         append_to_all(&mut target, 3);
-        restore(&mut target, &summary, &bytes).unwrap();
+        assert_eq!(restore(&mut target, &summary, &bytes).unwrap(), Restored::Earlier);
         assert!(target.read(3, 0..KEYS).unwrap().values().all(|list| *list == [1, 3]));
     }
+}
+
+#[test]
+fn load_that_another_caller_has_begun_again_does_not_finish() {
+    let mut world = World::new(Scenario::new(Backend::Raft, 3));
+    let entry = |list_key| (key(list_key).to_vec().into(), Bytes::from_static(&[0]));
+    let finished = world.on(1, async move |app| {
+        let (load, timestamp) = (app.table.bulk_load(7), app.table.now());
+        load.begin(timestamp).await?;
+        load.write([entry(0)]).await?;
+        // The operator begins again while the first caller is stalled.
+        load.abort().await?;
+        load.begin(timestamp).await?;
+        load.write([entry(8)]).await?;
+        app.table.coordinator().finish_load_with(7, 2).await
+    });
+    assert!(
+        finished.as_ref().is_err_and(|error| error.to_string().contains("1 of the 2 keys")),
+        "{finished:?}"
+    );
+    assert!(matches!(world.read(2, [8]), Err(crate::Error::Unavailable { .. })));
 }

@@ -66,7 +66,7 @@ pub(super) fn hot_key_with_120_clients_is_fair_and_not_slower_than_1_client() {
     let contended = results[479].2 / 480;
     println!("a transaction takes {alone:?} with 1 client, and {contended:?} with 120");
     assert!(contended <= alone);
-    assert_fair(&results, 120);
+    assert_fair(&results, 4);
 }
 
 /// Runs `rounds` transactions on each of `tables` remote tables and `tasks` tasks of each table. All tables use the queues of host 1.
@@ -98,11 +98,11 @@ fn run_remote_clients(
     results
 }
 
-/// Asserts that no client has finished 4 transactions before every client has finished 1.
-fn assert_fair(results: &[Ended], clients: u64) {
+/// Asserts that no client has finished `count` transactions before every client has finished 1.
+fn assert_fair(results: &[Ended], count: usize) {
     let nth_of = |client, n| results.iter().enumerate().filter(|(_, it)| it.0 == client).nth(n).unwrap().0;
-    let all = |n| (0..clients).map(move |client| nth_of(client, n));
-    assert!(all(0).max() < all(3).min());
+    let all = |n| results.iter().map(move |(client, ..)| nth_of(*client, n));
+    assert!(all(0).max() < all(count - 1).min());
 }
 
 /// Asserts that no other client has finished more than 2 transactions during any later transaction of a client.
@@ -129,7 +129,9 @@ fn hot_key_with_120_remote_clients_is_fair_and_not_slower_than_1_client() {
         assert_round_robin(&results, 120);
         // The excess transactions of 1 table are ordered by arrival. So a client that commits before the queue exists keeps that lead.
         if tasks == 1 {
-            assert_fair(&results, 120);
+            // The first client commits several times while the others learn of the conflict. The round robin limits its lead afterwards.
+            let queued: Vec<Ended> = results.iter().filter(|it| it.0 != results[0].0).cloned().collect();
+            assert_fair(&queued, 3);
         }
     }
 }

@@ -49,6 +49,7 @@ pub(super) fn lost_primary_dry_run_names_risk_and_resolution_frees_keys() {
         [(key(8).to_vec(), LockDecision::Committed, false), (key(10).to_vec(), LockDecision::Unknown, true)];
     assert_eq!(decisions(&plan), expected);
     assert!(plan.to_string().ends_with("locks to resolve: 2; may lose atomicity: 1"), "{plan}");
+    assert!(plan.to_string().contains("count only the transactions that still hold locks"), "{plan}");
     assert_eq!(world.statuses().iter().map(|status| status.stuck_locks).sum::<u64>(), 2);
     assert!(matches!(world.read(4, [10]), Err(Error::Unavailable { .. })));
 

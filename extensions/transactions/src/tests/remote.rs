@@ -16,7 +16,7 @@ use crate::name::Attempt;
 use crate::protocol::{Access, Command, Limits, Reply, Step, Write};
 use crate::route::TurnHost;
 use crate::turn_protocol::{Claim, TurnAction, TurnRequest, TurnResponse};
-use crate::{Error, HybridTime, Table, TableConfig, Tablet};
+use crate::{Error, HybridTime, LockDecision, LockInfo, LockPlan, PlannedLock, Table, TableConfig, Tablet};
 
 /// A timeout that does not expire even on a slow machine.
 const LONG: Duration = Duration::from_secs(200);
@@ -236,4 +236,35 @@ async fn remote_restore_needs_permission_to_administer() {
     let operator = connect(&target, Permission::Administer).await;
     operator.restore(Cursor::new(&backup)).await.unwrap();
     assert_eq!(values(&operator).await, [Some(1); 2]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn remote_resolution_of_locks_needs_permission_to_administer() {
+    let members = start().await;
+    let writer = connect(&members, Permission::Write).await;
+    increment(&writer).await.unwrap();
+    let (holder, age) = (writer.name("a"), Duration::ZERO);
+    let (key, primary) = ("z".into(), "a".into());
+    let lock =
+        LockInfo { key, key_count: 1, holder, primary, age, is_stuck: true, is_stale: false, attempt: 0 };
+    let locks = vec![PlannedLock { lock, decision: LockDecision::Unknown, may_lose_atomicity: true }];
+    let plan = LockPlan { locks, is_truncated: false, stale: Vec::new(), unreachable: Vec::new() };
+    let error = writer.resolve_locks(&plan).await.unwrap_err();
+    assert!(error.to_string().contains("may write, not administer"), "{error}");
+    assert_eq!(connect(&members, Permission::Administer).await.resolve_locks(&plan).await, Ok(1));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn name_in_restored_backup_does_not_commit_again() {
+    let (source, target, mut backup) = (start().await, start().await, Vec::new());
+    let (old, new) =
+        (connect(&source, Permission::Administer).await, connect(&target, Permission::Administer).await);
+    let name = old.name("a");
+    old.transact_as(&name, async |transaction| transaction.put("a", 1_u64)).await.unwrap();
+    old.backup(&mut backup).await.unwrap();
+    new.restore(Cursor::new(&backup)).await.unwrap();
+    let again = new.transact_as(&name, async |transaction| transaction.put("a", 2_u64)).await;
+    assert!(matches!(again, Err(Error::Forgotten { .. })), "{again:?}");
+    assert!(matches!(new.outcome::<()>(&name).await, Err(Error::Forgotten { .. })));
+    assert_eq!(increment(&new).await, Ok(2));
 }

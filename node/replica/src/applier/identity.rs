@@ -137,7 +137,7 @@ impl AnyApplier {
     }
 
     /// Returns whether the state machine has stored this cluster's ID. If so, an earlier start has checked its initial state.
-    pub(crate) fn has_stored_cluster_id(&self) -> bool {
+    pub fn has_stored_cluster_id(&self) -> bool {
         self.machine_cluster.is_some() && self.machine_cluster == self.cluster_id()
     }
 

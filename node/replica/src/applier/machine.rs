@@ -15,8 +15,8 @@ use consensus_api::{ClusterId, Failure, Index, LogTime, Member, Payload, Snapsho
 use crate::applier::executor::{Executor, InTransaction};
 use crate::applier::verification::Proofread;
 
-/// The due time and the encoded command of a timer.
-type EncodedTimer = (LogTime, Bytes);
+/// The due time of a timer, and its encoded command or the reason why the encoding refuses the command.
+type EncodedTimer = (LogTime, Result<Bytes, String>);
 
 /// A [`StateMachine`] of any type. A method without a comment calls the method of the same name.
 #[allow(missing_docs, reason = "`StateMachine` documents the methods")]
@@ -92,7 +92,7 @@ impl<S: StateMachine> AnyMachine for S {
     }
 
     fn next_timer(&self, version: u32) -> Result<Option<EncodedTimer>, Failure> {
-        encode_timer::<S>(StateMachine::next_timer(self), version)
+        Ok(encode_timer::<S>(StateMachine::next_timer(self), version))
     }
 
     fn wants_members(&self, members: &[Member]) -> bool {
@@ -101,18 +101,9 @@ impl<S: StateMachine> AnyMachine for S {
 }
 
 /// Encodes a timer. Returns `None` if its command needs a higher version than `version`.
-fn encode_timer<S: StateMachine>(
-    timer: Option<(LogTime, S::Command)>,
-    version: u32,
-) -> Result<Option<EncodedTimer>, Failure> {
-    let Some((due, command)) = timer else { return Ok(None) };
-    if S::version_needed(&command) > version {
-        return Ok(None);
-    }
-    match command.into_bytes() {
-        Ok(command) => Ok(Some((due, command))),
-        Err(error) => Err(Failure(format!("the command of a timer is invalid: {error}"))),
-    }
+fn encode_timer<S: StateMachine>(timer: Option<(LogTime, S::Command)>, version: u32) -> Option<EncodedTimer> {
+    let (due, command) = timer.filter(|(_, command)| S::version_needed(command) <= version)?;
+    Some((due, command.into_bytes().map_err(|error| error.to_string())))
 }
 
 /// A [`Snapshot`] of any type.
@@ -211,7 +202,7 @@ impl<S: StateMachine> AnyDatabase for Arc<dyn Database<S>> {
     }
 
     fn next_timer(&self, version: u32) -> Result<Option<EncodedTimer>, Failure> {
-        encode_timer::<S>((**self).next_timer()?, version)
+        Ok(encode_timer::<S>((**self).next_timer()?, version))
     }
 
     fn replace(

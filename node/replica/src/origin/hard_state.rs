@@ -8,6 +8,13 @@
 //!           the origin
 //!  u8       1 if the engine's hard state follows, else 0
 //! ```
+//!
+//! A node that learns that its disk was rolled back replaces its hard state, so that it never votes on this disk again:
+//!
+//! ```text
+//!  8 bytes  ff "rolled" 01
+//!           the hard state above without the engine's part, if the origin is known
+//! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use consensus_api::{Batch, LogSummary, NodeId, Op, StartError};
@@ -16,6 +23,8 @@ use crate::origin::{Origin, SharedOrigin};
 
 /// Marks a hard state with an origin. No engine's hard state begins with these bytes.
 const MAGIC: &[u8; 8] = b"\xfforigin\x01";
+/// Marks the hard state of a disk that was rolled back.
+const ROLLBACK_MAGIC: &[u8; 8] = b"\xffrolled\x01";
 
 /// The origin of a node, and the state of its write to the log.
 #[derive(Default, Debug)]
@@ -51,10 +60,18 @@ impl StoredOrigin {
         Some(Op::HardState(wrap(origin, self.engine_state.take().as_deref())))
     }
 
+    /// Returns the write that records the rollback of this disk. It keeps the origin, which an unsafe recovery needs.
+    pub(crate) fn rollback_write(&self) -> Op {
+        let origin = self.get().map(|origin| wrap(origin, None)).unwrap_or_default();
+        Op::HardState([&ROLLBACK_MAGIC[..], &origin].concat().into())
+    }
+
     /// Adds the origin to each hard state of the engine in `batch`.
     pub(crate) fn add_to(&mut self, batch: Batch) -> Batch {
         let add = |op| match (op, self.shared.get().filter(|_| self.is_written)) {
-            (Op::HardState(state), _) if state.starts_with(MAGIC) => Op::HardState(state),
+            (Op::HardState(state), _) if state.starts_with(MAGIC) || state.starts_with(ROLLBACK_MAGIC) => {
+                Op::HardState(state)
+            }
             (Op::HardState(state), Some(origin)) => Op::HardState(wrap(origin, Some(&state))),
             (Op::HardState(state), None) => {
                 self.engine_state = Some(Box::new(state.clone()));
@@ -76,8 +93,16 @@ fn wrap(origin: &Origin, engine_state: Option<&Bytes>) -> Bytes {
     Bytes::copy_from_slice(&out)
 }
 
+/// Returns whether `summary` records that its disk was rolled back.
+pub(crate) fn is_rolled_back(summary: &LogSummary) -> bool {
+    summary.hard_state.as_ref().is_some_and(|state| state.starts_with(ROLLBACK_MAGIC))
+}
+
 /// Splits the origin off the hard state in `summary`, and leaves the engine's hard state there.
 fn take_origin(summary: &mut LogSummary) -> Result<Option<Origin>, TryGetError> {
+    if let Some(state) = summary.hard_state.take_if(|state| state.starts_with(ROLLBACK_MAGIC)) {
+        summary.hard_state = Some(state.slice(ROLLBACK_MAGIC.len()..)).filter(|rest| !rest.is_empty());
+    }
     let Some(state) = summary.hard_state.take_if(|state| state.starts_with(MAGIC)) else { return Ok(None) };
     let mut rest = state.slice(MAGIC.len()..);
     let origin = Origin::decode(&mut rest)?;
@@ -132,6 +157,21 @@ mod tests {
             wrap(&origin, Some(&"vote".into())),
             [&b"\xfforigin\x01"[..], &[7; 16], b"\0\x01vote"].concat()
         );
+    }
+
+    #[test]
+    fn rollback_matches_documented_bytes_and_keeps_origin() {
+        let (mut stored, mut summary) = (StoredOrigin::default(), LogSummary::default());
+        let op = stored.rollback_write();
+        write(&mut stored, &mut summary, op);
+        assert_eq!(summary.hard_state.as_deref(), Some(&b"\xffrolled\x01"[..]));
+        assert_eq!(recovered(&summary), (None, None));
+        stored.shared.set(ORIGIN).unwrap();
+        stored.next_write();
+        let op = stored.rollback_write();
+        write(&mut stored, &mut summary, op);
+        assert!(is_rolled_back(&summary));
+        assert_eq!(recovered(&summary), (Some(ORIGIN), None));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use consensus_api::{
 };
 
 use crate::config::NodeConfig;
-use crate::origin::hard_state::StoredOrigin;
+use crate::origin::hard_state::{StoredOrigin, is_rolled_back};
 use crate::replica::apply::Apply;
 use crate::replica::context::Context;
 use crate::replica::log::LogState;
@@ -19,7 +19,7 @@ use crate::replica::members::steady::WatchedMembers;
 use crate::replica::outputs::Outputs;
 use crate::replica::placement::Placement;
 use crate::replica::requests::Requests;
-use crate::replica::rollback::RollbackGuard;
+use crate::replica::rollback::{RollbackGuard, rollback_error};
 use crate::replica::snapshot_transfer::SnapshotTransfers;
 use crate::replica::{Buffers, Replica};
 
@@ -58,6 +58,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             (identity.node, config.timing(), config.flow(), Effects::new());
         let setup =
             Setup { node, founders: initial_members.clone(), now, seed, timing, flow, options: engine };
+        if is_rolled_back(&summary) {
+            return Err(rollback_error(node));
+        }
         let origin = StoredOrigin::recover(&mut summary, node)?;
         begin_after_snapshot(&mut summary, snapshot.as_ref(), &mut effects);
         // The snapshot of a backup has no store IDs. The bootstrap records them in the log at the same index.
@@ -134,14 +137,20 @@ fn write_initial_members<M>(
     }
 }
 
-/// Starts an empty log after the snapshot of an initial state. This repairs a crash between writing that snapshot and writing the log.
+/// Starts an unused log after the snapshot of an initial state. This repairs a crash between writing that snapshot and writing the log.
+/// It also moves the log of a recovery behind a database that was ahead of the survivor's log.
 fn begin_after_snapshot<M>(
     summary: &mut LogSummary,
     snapshot: Option<&SnapshotMark>,
     effects: &mut Effects<M>,
 ) {
     let is_initial = |mark: &&SnapshotMark| mark.index > Index::ZERO && mark.generation == Generation::ZERO;
-    if let Some(mark) = snapshot.filter(is_initial).filter(|_| *summary == LogSummary::default()) {
+    let is_unused = summary.hard_state.is_none() && summary.runs().is_empty();
+    let begins_earlier = |mark: &&SnapshotMark| match &summary.snapshot {
+        Some(logged) => is_unused && is_initial(&logged) && logged.index < mark.index,
+        None => *summary == LogSummary::default(),
+    };
+    if let Some(mark) = snapshot.filter(is_initial).filter(begins_earlier) {
         for op in
             [Op::SnapshotMark(mark.clone()), Op::Compact { upto: mark.index, generation: mark.generation }]
         {

@@ -7,7 +7,8 @@
 //!    while its log grows.
 //! 2. If the history does not explain the state that the receiver has seen, the receiver *suspects* the node: it drops the node's engine
 //!    messages, and sends the seen state. It also sends that state on every new connection.
-//! 3. A node whose history explains that state responds with the history, which ends the suspicion. Any other node stops.
+//! 3. A node whose history explains that state responds with the history, which ends the suspicion. Any other node records the rollback
+//!    in its log, and stops. It must not start again: once it has reached a later term, its history would explain the lost states.
 //!
 //! Only the owner of the disk decides, and only about a state that its store has asserted. So a delayed or duplicated message costs a round
 //! trip at most, and never stops a node.
@@ -15,7 +16,10 @@
 use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes};
-use consensus_api::{DurableState, Engine, Generation, Index, Message, NodeId, Role, StoreId, Time};
+use consensus_api::health::{Condition, Findings, ProblemKind};
+use consensus_api::{
+    DurableState, Engine, Generation, Index, Message, NodeId, Role, StartError, StoreId, Time,
+};
 
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::NodeMessage;
@@ -50,6 +54,7 @@ struct Peer {
     store: StoreId,
     /// The highest state that `store` has asserted.
     seen: DurableState,
+    /// The end of a suspicion. It is zero once the peer has explained `seen`, or has sent an engine message after that end.
     suspected_until: Time,
     /// Whether the peer has been sent this node's history on the current connection.
     has_history: bool,
@@ -135,6 +140,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             send_states(from, store, &[seen], &mut self.cx);
             return false;
         }
+        peer.suspected_until = Time::ZERO;
         if let Some(state) = message.asserts() {
             peer.seen = peer.seen.max(state);
         }
@@ -162,7 +168,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     #[cold]
     pub(super) fn seen_state_received(&mut self, peer: NodeId, store: StoreId, body: Attachment) {
         // The peer may have seen an earlier disk of this node.
-        let Some(history) = self.rollback.history.filter(|_| store == self.cx.identity.store) else { return };
+        let is_own = store == self.cx.identity.store && self.stopped.is_none();
+        let Some(history) = self.rollback.history.filter(|_| is_own) else { return };
         let Some([seen]) = decode_states(body.into_bytes()) else {
             return self.cx.warn(format!("node {peer} sent an invalid state of this node's disk"));
         };
@@ -172,7 +179,29 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         // No vote or acknowledgement may be sent from now on.
         self.cx.frames.clear();
         self.log.writes.drop_held();
+        // The history lets the peer report the rollback while this node is down.
+        self.send_history(peer);
+        self.effects.write(self.cx.origin.rollback_write());
+        self.log.take_writes(&mut self.effects, &mut self.cx.origin);
+        self.out.write = Some(self.log.writes.last_write(self.out.write.take()));
         self.stop(rollback_cause(self.cx.identity.node, history.recovered, peer, seen));
+    }
+
+    /// Adds a condition for each member that has not explained its seen state within an election timeout.
+    pub(crate) fn report_rollbacks(&self, findings: &mut Findings) {
+        let remaining_max = self.cx.config.election_timeout_max * (SUSPICION_TIMEOUTS - 1);
+        let is_unexplained = |peer: &Peer| {
+            peer.suspected_until != Time::ZERO && peer.suspected_until <= self.cx.now + remaining_max
+        };
+        for (node, peer) in &self.rollback.peers {
+            if is_unexplained(peer) && self.engine.membership().store(*node) == Some(peer.store) {
+                let cause = format!(
+                    "the disk of node {node} was rolled back: this node has seen a later state of that disk"
+                );
+                let condition = Condition::warning(ProblemKind::StoreRefused, cause, rollback_remedy(*node));
+                findings.conditions.push(condition.subject(node.to_string()));
+            }
+        }
     }
 
     /// Sends this node's history to `to`, after extending it to the durable commit index.
@@ -241,9 +270,23 @@ fn rollback_cause(node: NodeId, recovered: DurableState, peer: NodeId, seen: Dur
     };
     format!(
         "the disk of node {node} was rolled back, or is an outdated copy: node {peer} has seen it at {}, but it started at {}, so it has \
-         lost votes or acknowledged entries; do not start node {node} on this disk again: use the disk with its newest state, or remove node \
-         {node}, empty its data directory and add it again",
+         lost votes or acknowledged entries; {}",
         describe(seen),
-        describe(recovered)
+        describe(recovered),
+        rollback_remedy(node)
+    )
+}
+
+/// Returns the error for a start on a disk that records its rollback.
+pub(super) fn rollback_error(node: NodeId) -> StartError {
+    let finding = format!(
+        "the disk of node {node} was rolled back, or is an outdated copy, as an earlier run has found"
+    );
+    StartError::Log { node, problem: format!("{finding}; {}", rollback_remedy(node)) }
+}
+
+fn rollback_remedy(node: NodeId) -> String {
+    format!(
+        "use the disk with its newest state, or remove node {node}, empty its data directory and add it again"
     )
 }

@@ -108,17 +108,26 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let retry_at = now + cx.config.election_timeout_min;
         if let Some(timer) = scheduled.timer.as_ref().filter(|_| is_timer_due) {
             scheduled.timer_retry_at = retry_at;
-            let (bytes, bytes_max) = (timer.command.len(), cx.config.command_bytes_max);
-            if bytes > bytes_max {
-                cx.warn(format!(
-                    "a timer cannot fire: its command has {bytes} bytes, and command_bytes_max is {bytes_max}"
-                ));
-            } else if !members.versions.schemas.is_known_to_all(&timer.command, engine.membership(), cx) {
-                cx.warn(
-                    "a timer cannot fire: a member does not know its command; upgrade that member".to_owned(),
-                );
-            } else if let Some(body) = timer.entry_body(apply.queue.applied()) {
-                requests.proposals.push_internal(now, InternalProposal::Timer, body);
+            let bytes_max = cx.config.command_bytes_max;
+            match &timer.command {
+                Err(cause) => cx.warn(format!("a timer cannot fire: its command cannot be encoded: {cause}")),
+                Ok(command) if command.len() > bytes_max => cx.warn(format!(
+                    "a timer cannot fire: its command has {} bytes, and command_bytes_max is {bytes_max}",
+                    command.len()
+                )),
+                Ok(command)
+                    if !members.versions.schemas.is_known_to_all(command, engine.membership(), cx) =>
+                {
+                    cx.warn(
+                        "a timer cannot fire: a member does not know its command; upgrade that member"
+                            .to_owned(),
+                    );
+                }
+                Ok(_) => {
+                    if let Some(body) = timer.entry_body(apply.queue.applied()) {
+                        requests.proposals.push_internal(now, InternalProposal::Timer, body);
+                    }
+                }
             }
         }
         if scheduled.announce_at <= now && cx.engine_status.leader.is_some() {

@@ -91,6 +91,13 @@ impl<M> WritePipeline<M> {
         Some((self.queued_seq, std::mem::take(&mut self.queued)))
     }
 
+    /// Takes the queued writes however much is in flight, as the last batch of a node that stops. `unsubmitted` precedes them.
+    pub(crate) fn last_write(&mut self, unsubmitted: Option<(WriteSeq, Batch)>) -> (WriteSeq, Batch) {
+        let mut batch = unsubmitted.map(|(_, batch)| batch).unwrap_or_default();
+        batch.merge(std::mem::take(&mut self.queued));
+        (self.queued_seq, batch)
+    }
+
     /// Records that all writes up to `seq` are durable.
     pub fn durable(&mut self, seq: WriteSeq) {
         assert!(seq <= self.queued_seq, "the storage reports only submitted writes as durable");

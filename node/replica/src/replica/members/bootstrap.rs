@@ -21,7 +21,8 @@ use std::time::Duration;
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
-    Generation, Identity, Index, LogSummary, Membership, NodeId, Op, Setup, SnapshotMark, StoreId, Time,
+    Generation, Identity, Index, Lineage, LogSummary, Membership, NodeId, Op, Setup, SnapshotMark, StoreId,
+    Time,
 };
 
 use self::decision::BootstrapDecision;
@@ -42,6 +43,8 @@ pub(crate) struct Bootstrap<O> {
     summary: LogSummary,
     /// The digest of this node's initial state.
     pub(crate) state: InitialState,
+    /// The lineage that the cluster ID continues.
+    pub(crate) lineage: Option<Lineage>,
     /// The other initial members that have responded to this store.
     responded: BTreeMap<NodeId, Response>,
     /// The checksums of the initial states of members that run version 0.1.1.
@@ -101,6 +104,7 @@ impl<O: Clone> Bootstrap<O> {
             setup,
             summary,
             state,
+            lineage: None,
             responded: BTreeMap::new(),
             checksums: BTreeMap::new(),
             is_ready: false,

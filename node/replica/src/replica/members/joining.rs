@@ -1,6 +1,6 @@
 //! The methods of [`Replica`] that bootstrap or join a cluster, and establish its initial state and its ID.
 
-use consensus_api::{ClusterId, Engine, Event, Index, Membership, NodeId, StoreId};
+use consensus_api::{ClusterId, Engine, Event, Index, Lineage, Membership, NodeId, StoreId};
 
 use crate::cluster_version::ClusterVersion;
 use crate::message::hello::Hello;
@@ -21,6 +21,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Records the digest of the initial state that the state machine still holds.
     pub(crate) fn set_initial_state(&mut self, state: &InitialState, checksum: Option<StateChecksum>) {
         self.members.before_log.set_initial(state, checksum);
+    }
+
+    /// Makes the ID of the cluster that this node bootstraps begin with `lineage`. Call it before [`attach`](Self::attach).
+    #[doc(hidden)]
+    pub fn continue_lineage(&mut self, lineage: Option<Lineage>) {
+        if let Some(bootstrap) = &mut self.members.bootstrap {
+            bootstrap.lineage = lineage;
+        }
     }
 
     /// Starts the bootstrap with the initial state `state`. With `None`, the log's snapshot is not compared.

@@ -185,11 +185,12 @@ impl<P> Proposals<P> {
         Some(entry)
     }
 
-    /// Takes the next batch of client commands. A timer precedes them. Another internal proposal is taken only if no client command is
-    /// queued.
+    /// Takes the next batch of client commands. A timer, labels and an agreement precede them, because an engine that takes one entry at
+    /// a time may never empty the queue. Another internal proposal is taken only if no client command is queued.
     fn next_batch(&mut self) -> Option<PendingBatch<P>> {
-        let has_timer = self.has_internal(InternalProposal::Timer);
-        let commands = if has_timer { None } else { self.queue.next(self.entry_bytes_max) };
+        let urgent = [InternalProposal::Timer, InternalProposal::Labels, InternalProposal::Agreement];
+        let has_urgent = urgent.into_iter().any(|kind| self.has_internal(kind));
+        let commands = if has_urgent { None } else { self.queue.next(self.entry_bytes_max) };
         let batch = commands.or_else(|| self.next_internal())?;
         self.order += 1;
         Some(PendingBatch { order: self.order, generation: Generation::ZERO, batch })

@@ -1,4 +1,4 @@
-//! [`Fetch`]: gets the state from a peer, for a node that starts with a damaged snapshot.
+//! [`Fetch`]: gets the state from a peer, for a node that starts with a damaged snapshot, or with a database that does not fit its log.
 //!
 //! The log is intact, so the node keeps its votes and entries, and takes part in the consensus protocol as before. Only its state machine
 //! waits, as during a long restore. The node requests a snapshot with the message that delegates a transfer, and names itself as the
@@ -10,6 +10,8 @@ use consensus_api::{Engine, Event, Index, NodeId, SnapshotMark, Time};
 use crate::message::peer_message::PeerMessage;
 use crate::replica::Replica;
 use crate::replica::context::Context;
+use crate::replica::log_time::time_tick;
+use crate::replica::requests::proposals::InternalProposal;
 
 /// Number of consecutive requests that go to the same peer. The first request may only make the peer take a snapshot.
 const REQUESTS_PER_PEER: usize = 4;
@@ -38,7 +40,7 @@ impl Fetch {
 }
 
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Makes the state machine wait for a peer's snapshot, because this node's snapshot at `damaged` cannot be restored. Call it before
+    /// Makes the state machine wait for a peer's snapshot, because this node's state at `damaged` cannot be used. Call it before
     /// [`attach`](Self::attach). The replica must have been created with the snapshot mark that its log records.
     #[doc(hidden)]
     pub fn fetch_state(&mut self, damaged: Index) {
@@ -47,12 +49,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.transfers.fetch = Some(Box::new(Fetch { least, request_at: Time::ZERO, requests_sent: 0 }));
     }
 
-    /// Adds the condition of a node that waits for its state.
+    /// Adds the conditions of a node that waits for its state, and of peers whose disks were rolled back.
     #[doc(hidden)]
     pub fn check_state(&self, findings: &mut Findings) {
+        self.report_rollbacks(findings);
         let Some(fetch) = &self.transfers.fetch else { return };
         let cause = format!(
-            "it started with a damaged snapshot, and serves no requests until another member has sent it a snapshot of entry {} or later",
+            "it started with a damaged snapshot or with a database that does not fit its log, and serves no requests until another member \
+             has sent it a snapshot of entry {} or later",
             fetch.least
         );
         let remedy = "keep a majority running, including a member with an intact state; if that member runs an earlier release, run \
@@ -68,6 +72,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             return;
         };
         fetch.request_at = cx.now + cx.config.election_timeout_min / 2;
+        if self.log.commit < fetch.least {
+            // An idle cluster has no entry for the snapshot.
+            self.requests.proposals.push_internal(cx.now, InternalProposal::TimeTick, time_tick());
+        }
         let node = cx.identity.node;
         let peers: Vec<NodeId> = self.engine.membership().members().filter(|peer| *peer != node).collect();
         if let Some(position) = (fetch.requests_sent / REQUESTS_PER_PEER).checked_rem(peers.len()) {

@@ -70,7 +70,7 @@ impl<O: Clone> Bootstrap<O> {
             Some(origin) => Some(Origin { initial: origin.initial.map(|_| self.state), ..origin }),
             None if !self.all_know_cluster_ids() => None,
             None if self.unready().next().is_some() => return None,
-            None => Some(Origin::of_bootstrap(identity, &members, self.state)),
+            None => Some(Origin::of_bootstrap(identity, &members, self.state, self.lineage)),
         };
         Some(BootstrapDecision { members, origin })
     }

@@ -34,6 +34,17 @@ fn batch_of_earlier_generation_blocks_until_resolved() {
 }
 
 #[test]
+fn labels_and_agreement_precede_queued_commands() {
+    for kind in [InternalProposal::Labels, InternalProposal::Agreement] {
+        let mut proposals = proposals();
+        proposals.push(Time::ZERO, QueuedCommand::Command(Bytes::new()), "queued");
+        proposals.push_internal(Time::ZERO, kind, Bytes::new());
+        let mut next_kind = || proposals.next_entry(LogTime::ZERO, Generation::ZERO).unwrap().kind;
+        assert_eq!([next_kind(), next_kind()], [EntryKind::Sessions, EntryKind::Commands], "{kind:?}");
+    }
+}
+
+#[test]
 fn retry_overtaken_by_later_batch_fails() {
     let mut proposals = proposals();
     let [first, second] = ["first", "second"].map(|ticket| propose(&mut proposals, ticket, Generation::ZERO));

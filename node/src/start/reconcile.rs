@@ -1,0 +1,128 @@
+//! [`Reconciliation`]: the rule for a starting node whose log, snapshot and database do not fit together.
+//!
+//! The log has the node's votes, so nothing here changes it. A state that does not fit the log is fetched from a peer.
+//!
+//! | finding | action |
+//! |---|---|
+//! | the snapshot is damaged or missing, and the database has its entries | use the database |
+//! | the snapshot is damaged or missing | fetch |
+//! | the database is older than its checkpoint | fetch |
+//! | the database is ahead of a log that replaces a quarantined log | fetch |
+//! | the state is ahead of any other log | refuse, because the log has lost entries that the node has acknowledged |
+//!
+//! The node also refuses to start if no peer can have the state.
+
+use consensus_api::{
+    Engine, Failure, Generation, Index, NodeId, Recovered, SNAPSHOT_CHUNK_BYTES_MAX, Snapshot, SnapshotMark,
+    SnapshotReader, StartError,
+};
+use replica::{AnyApplier, Replica, SnapshotHeader};
+
+use crate::disk::archive::Checkpoint;
+use crate::disk::directory;
+use crate::disk::store::lacks_entries;
+use crate::start::change_engine::refuse;
+use crate::start::damaged_snapshot::DamagedSnapshot;
+use crate::worker::fallback_runtime::FallbackRuntime;
+
+/// What a starting node knows about its files.
+pub(super) struct Reconciliation {
+    damaged: Option<DamagedSnapshot>,
+    /// The index of the newest snapshot.
+    snapshot: Index,
+    /// Whether the log has replaced a quarantined log.
+    is_substitute: bool,
+    /// Whether the node runs in a simulation. No database is lost there, so a fetch would hide a `flush` that is not durable.
+    is_simulated: bool,
+}
+
+impl Reconciliation {
+    pub(super) fn new(
+        damaged: Option<DamagedSnapshot>,
+        snapshot: Option<&SnapshotMark>,
+        recovered: &Recovered,
+        is_simulated: bool,
+    ) -> Self {
+        let snapshot = snapshot.map_or(Index::ZERO, |mark| mark.index);
+        Self { damaged, snapshot, is_substitute: recovered.is_substitute, is_simulated }
+    }
+
+    /// Makes `replica` fetch the state, if the state of `applier` does not fit the log.
+    pub(super) fn run<E: Engine, P, R>(
+        self,
+        replica: &mut Replica<E, P, R>,
+        applier: &AnyApplier,
+    ) -> Result<(), StartError> {
+        let (node, applied, last) = (replica.identity().node, applier.applied(), replica.standing().last);
+        let has_peers = !replica.engine().membership().members().eq([node]);
+        if applier.database().is_some() && applied > last && self.is_substitute && has_peers {
+            replica.fetch_state(applied);
+            return Ok(());
+        }
+        check_persisted_index(node, applier.persisted_index(), last)?;
+        if let Some(damaged) = self.damaged {
+            return damaged.replace(replica, applier, has_peers);
+        }
+        let Some(database) = applier.database().filter(|_| applied < self.snapshot) else { return Ok(()) };
+        // A cluster that is not bootstrapped would begin with an empty state in place of its initial state.
+        if !has_peers || replica.is_bootstrapping() || self.is_simulated {
+            return Err(refuse(node, lacks_entries(database.directory(), self.snapshot)));
+        }
+        replica.note(format!(
+            "the database in {} ends at entry {applied}, before its checkpoint of entry {}; it is replaced with a copy from another member",
+            database.directory().display(),
+            self.snapshot
+        ));
+        replica.fetch_state(self.snapshot);
+        Ok(())
+    }
+}
+
+/// Fails if a state machine that persists its own state is ahead of the log.
+pub(super) fn check_persisted_index(
+    node: NodeId,
+    persisted: Option<Index>,
+    last: Index,
+) -> Result<(), StartError> {
+    let Some(persisted) = persisted.filter(|persisted| *persisted > last) else { return Ok(()) };
+    let problem = format!(
+        "the state machine says that it holds everything up to entry {persisted}, but the log ends at {last}: one of the two belongs to another node, or was lost; give both an empty directory, and add the node again"
+    );
+    Err(StartError::Log { node, problem })
+}
+
+/// Returns whether `snapshot` is a checkpoint that refers to a database which this node no longer has. Blocks.
+pub(super) fn is_database_outdated(
+    applier: &AnyApplier,
+    snapshot: &dyn SnapshotReader,
+    node: NodeId,
+    fallback: &FallbackRuntime,
+) -> Result<bool, StartError> {
+    let mark = snapshot.mark();
+    let Some(database) = applier.database().filter(|_| applier.applied() < mark.index) else {
+        return Ok(false);
+    };
+    // The first checkpoint of a cluster may refer to the initial files, which the restore compares.
+    let may_be_initial = mark.generation == Generation::ZERO && database.initial_digest().is_some();
+    let is_received = directory::received(database.directory(), mark.index).exists();
+    Ok(!may_be_initial && !is_received && is_checkpoint(snapshot, node, fallback)?)
+}
+
+/// Returns whether `snapshot` only refers to a database. Blocks.
+pub(super) fn is_checkpoint(
+    snapshot: &dyn SnapshotReader,
+    node: NodeId,
+    fallback: &FallbackRuntime,
+) -> Result<bool, StartError> {
+    let read = |offset, bytes| {
+        let read = fallback.wait(|| snapshot.read_at(offset, bytes));
+        Ok::<_, StartError>(read.map_err(|Failure(problem)| refuse(node, problem))??)
+    };
+    let mut checkpoint = Vec::new();
+    Checkpoint.write_to(&mut checkpoint).map_err(|error| refuse(node, error.to_string()))?;
+    let data = SnapshotHeader::len_with_sessions(&read(0, SNAPSHOT_CHUNK_BYTES_MAX)?);
+    match data.filter(|data| snapshot.len().checked_sub(*data) == Some(checkpoint.len() as u64)) {
+        Some(data) => Ok(read(data, checkpoint.len())? == checkpoint),
+        None => Ok(false),
+    }
+}
