@@ -134,7 +134,7 @@ fn sections(text: &str) -> Result<Vec<Section<'_>>, String> {
     let mut rest = text;
     while let Some((before, after_begin)) = rest.split_once(BEGIN) {
         if last_line(before).contains('#') {
-            rest = after_begin;
+            rest = after_begin.find(['\n', '\r']).map_or("", |end| &after_begin[end..]);
             continue;
         }
         let Some((label, inner)) = after_begin.split_once(DASHES) else {
@@ -199,6 +199,7 @@ mod tests {
         let ([(excluded, _), _], [(kept, kept_der), _]) = (generate(), generate());
         for commented in [
             format!("#{excluded}"),
+            format!("# {0} {0}\n", excluded.replace('\n', " ")),
             excluded.replace("-----BEGIN", "# -----BEGIN").replace("-----END", "# -----END"),
             excluded.lines().fold(String::new(), |text, line| format!("{text}  ## {line}\r\n")),
         ] {

@@ -170,6 +170,7 @@ tests::on_every_engine! { tests::mount:
         damaged_checkpoint_at_start_is_replaced_from_database,
         damaged_checkpoint_without_database_comes_from_peer,
         quarantined_node_with_database_rejoins needs MembershipChange,
+        readmitted_voter_with_log_behind_database_is_refused needs MembershipChange,
         node_with_damaged_log_and_snapshot_rejoins needs MembershipChange,
     }
     snapshot_transfer {

@@ -125,7 +125,7 @@ pub(super) fn launch<E: Engine>(settings: Settings, parts: ErasedParts) -> Resul
     if applier.persisted_index().is_some() {
         config.apply_ahead_bytes_max = 0;
     }
-    let reconciliation = Reconciliation::new(damaged, snapshot.as_ref(), &recovered, simulated.is_some());
+    let reconciliation = Reconciliation::new(damaged, snapshot.as_ref(), &recovered, group_setup.as_ref());
     let start = ReplicaSetup {
         identity: identity.clone(),
         initial_members,

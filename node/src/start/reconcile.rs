@@ -7,7 +7,7 @@
 //! | the snapshot is damaged or missing, and the database has its entries | use the database |
 //! | the snapshot is damaged or missing | fetch |
 //! | the database is older than its checkpoint | fetch |
-//! | the database is ahead of a log that replaces a quarantined log | fetch |
+//! | the database is ahead of a log that replaces a quarantined log, and has no vote yet | fetch |
 //! | the state is ahead of any other log | refuse, because the log has lost entries that the node has acknowledged |
 //!
 //! The node also refuses to start if no peer can have the state.
@@ -21,6 +21,7 @@ use replica::{AnyApplier, Replica, SnapshotHeader};
 use crate::disk::archive::Checkpoint;
 use crate::disk::directory;
 use crate::disk::store::lacks_entries;
+use crate::host::group_setup::GroupSetup;
 use crate::start::change_engine::refuse;
 use crate::start::damaged_snapshot::DamagedSnapshot;
 use crate::worker::fallback_runtime::FallbackRuntime;
@@ -30,7 +31,7 @@ pub(super) struct Reconciliation {
     damaged: Option<DamagedSnapshot>,
     /// The index of the newest snapshot.
     snapshot: Index,
-    /// Whether the log has replaced a quarantined log.
+    /// Whether the log has replaced a quarantined log, however long ago.
     is_substitute: bool,
     /// Whether the node runs in a simulation. No database is lost there, so a fetch would hide a `flush` that is not durable.
     is_simulated: bool,
@@ -41,10 +42,12 @@ impl Reconciliation {
         damaged: Option<DamagedSnapshot>,
         snapshot: Option<&SnapshotMark>,
         recovered: &Recovered,
-        is_simulated: bool,
+        group_setup: Option<&GroupSetup>,
     ) -> Self {
         let snapshot = snapshot.map_or(Index::ZERO, |mark| mark.index);
-        Self { damaged, snapshot, is_substitute: recovered.is_substitute, is_simulated }
+        let is_substitute = recovered.is_substitute || group_setup.is_some_and(GroupSetup::is_substitute);
+        let is_simulated = group_setup.is_some_and(|setup| setup.simulation_seed.is_some());
+        Self { damaged, snapshot, is_substitute, is_simulated }
     }
 
     /// Makes `replica` fetch the state, if the state of `applier` does not fit the log.
@@ -54,8 +57,12 @@ impl Reconciliation {
         applier: &AnyApplier,
     ) -> Result<(), StartError> {
         let (node, applied, last) = (replica.identity().node, applier.applied(), replica.standing().last);
-        let has_peers = !replica.engine().membership().members().eq([node]);
-        if applier.database().is_some() && applied > last && self.is_substitute && has_peers {
+        let members = replica.engine().membership();
+        let has_peers = !members.members().eq([node]);
+        // A node gets its vote back only after its state has caught up, so the log of a voter is never behind the database.
+        let has_vote = members.is_voter(node) && members.store(node) == Some(replica.identity().store);
+        let is_rejoining = self.is_substitute && !has_vote;
+        if applier.database().is_some() && applied > last && is_rejoining && has_peers {
             replica.fetch_state(applied);
             return Ok(());
         }

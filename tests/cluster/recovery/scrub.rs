@@ -15,7 +15,7 @@ use tests::files::{flip_byte, flip_in_segment};
 use tests::jobs::Command;
 use tests::sum::{Sum, read_sum};
 use tests::wait::eventually;
-use tests::{ClusterSetup, short_segments, stop};
+use tests::{ClusterSetup, copy_directory, short_segments, stop};
 
 use crate::services::disk::add_all;
 use crate::services::site::{Site, numbers};
@@ -135,6 +135,41 @@ pub(crate) async fn quarantined_node_with_database_rejoins<E: Engine>() {
         );
         stop(nodes).await;
     }
+}
+
+pub(crate) async fn readmitted_voter_with_log_behind_database_is_refused<E: Engine>() {
+    let site = Site::new(&IDS);
+    let start = async |name: &str, mode| {
+        let log =
+            FileLog::open_with_config(site.setup.directory(name), FileLogConfig::default().confirmed(mode));
+        site.setup.builder_on(3, site.state(3), log.unwrap()).engine::<E>().start_async().await
+    };
+    let mut nodes = site.start_all::<E>().await;
+    add_all(&nodes[2], 0..1).await;
+    nodes[2].propose(Command::Emit(u64::MAX)).await.unwrap();
+    add_all(&nodes[2], 1..5).await;
+    let damaged = nodes[2].status().membership.store(nodes[2].id());
+    stop(nodes.pop()).await;
+    flip_in_segment(&site.setup.directory(3), &Command::Emit(u64::MAX).into_bytes().unwrap());
+    let node = start("3", RecoveryMode::Quarantine).await.unwrap();
+    eventually("node 3 votes again", async || {
+        let membership = node.status().membership;
+        membership.is_voter(node.id())
+            && membership.store(node.id()).is_some_and(|store| Some(store) != damaged)
+    })
+    .await;
+    numbers(&node).await;
+    node.take_snapshot().await.unwrap();
+    node.shutdown().await;
+
+    copy_directory(&site.setup.directory(3), &site.setup.directory("older"));
+    let node = site.start::<E>(3).await;
+    add_all(&node, 5..10).await;
+    node.take_snapshot().await.unwrap();
+    node.shutdown().await;
+    let refused = start("older", RecoveryMode::AcceptMoved).await.unwrap_err().to_string();
+    assert!(refused.contains("but the log ends at"), "{refused}");
+    stop(nodes).await;
 }
 
 pub(crate) async fn node_with_damaged_log_and_snapshot_rejoins<E: Engine>() {
