@@ -72,7 +72,6 @@ mod coordination {
     pub(crate) mod key_range;
     pub(crate) mod key_value;
     pub(crate) mod lease_id;
-    pub(crate) mod mutation;
     pub(crate) mod range_query;
     pub(crate) mod refusal;
     pub(crate) mod revision;
@@ -90,9 +89,10 @@ mod etcd {
     pub(crate) mod watch_scheduler;
 }
 
+use consensus_api::mutation;
 use coordination::{
-    command, condition, contents, event, history, key_range, key_value, lease_id, mutation, range_query,
-    refusal, revision, transaction, watch,
+    command, condition, contents, event, history, key_range, key_value, lease_id, range_query, refusal,
+    revision, transaction, watch,
 };
 use node::lock as mutex;
 use node::{handle, host, lock, pool, prefetch, readiness, timer, worker};
