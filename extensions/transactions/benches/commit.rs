@@ -17,7 +17,7 @@ use consensus_api::Prng;
 use futures::future::{join_all, try_join_all};
 use imbl::OrdMap;
 use quorate::host::SharedFileLog;
-use quorate::{ApplyContext, Host, Node, Queryable, Raft, StateMachine, Tcp, snapshot_with_serde};
+use quorate::{ApplyContext, Host, Node, Queryable, Raft, StateMachine, snapshot_with_serde};
 use quorate_partitions::{Partition, Partitions, RemotePartitions, Span};
 use quorate_transactions::{Table, TableConfig, Tablet};
 use serde::{Deserialize, Serialize};
