@@ -149,8 +149,10 @@ impl MapManager {
         if generation == self.generation && needed == Replacement::Later {
             return Ok(());
         }
-        // A graceful shutdown would wait for proposals that can no longer commit.
         let old = context.map_replica();
+        // The first log of a new host may get the map just before its replacement. Without a lineage, that host could not be readmitted.
+        self.own_lineage(&old).inspect(|own| self.identity.set_lineage(*own));
+        // A graceful shutdown would wait for proposals that can no longer commit.
         old.fail(format!("the map was recovered, and continues in generation {generation}"));
         old.shutdown().await;
         if first_map.is_some() || generation == self.generation {
@@ -162,10 +164,15 @@ impl MapManager {
         Ok(())
     }
 
+    /// Returns the lineage of `replica`, if the newest map is from that replica.
+    fn own_lineage(&self, replica: &Node<MapMachine>) -> Option<Lineage> {
+        self.latest.own().and(replica.cluster_id()).map(ClusterId::lineage)
+    }
+
     /// Gives this host the lineage of `replica` whenever the newest map is from that replica. So the host never passes on a map of one
     /// cluster with the lineage of another cluster.
     async fn follow_lineage(&self, context: &HostContext, replica: &Node<MapMachine>) -> Result<(), Error> {
-        let own = || self.latest.own().and(replica.cluster_id()).map(ClusterId::lineage);
+        let own = || self.own_lineage(replica);
         loop {
             context
                 .map_where(Time::MAX, |_| own().is_some_and(|own| Some(own) != self.identity.lineage()))
