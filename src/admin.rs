@@ -2,7 +2,7 @@
 
 #[cfg(feature = "client")]
 #[doc(inline)]
-pub use client::{AdminClient, GroupStatus};
+pub use client::{AdminClient, GroupStatus, ReplicaDigest};
 #[doc(inline)]
 pub use consensus_api::{Membership, MembershipError};
 #[doc(inline)]

@@ -1,4 +1,7 @@
 //! A state in an embedded database: implement [`DiskStateMachine`], and give the node an [`OnDisk`].
 
 #[doc(inline)]
-pub use node::{ApplyBatch, DiskError, DiskQueryable, DiskSnapshot, DiskStateMachine, Export, OnDisk};
+pub use node::{
+    ApplyBatch, DigestView, DiskError, DiskQueryable, DiskSnapshot, DiskStateMachine, Export, OnDisk,
+    RowDigest,
+};

@@ -56,6 +56,7 @@ pub use client::tls::ClientTls;
 #[allow(deprecated, reason = "released names")]
 pub use compat::{ClientOptions, ClientPort, ClientPortOptions};
 pub use credentials::{ByteStream, Dialer, Incoming, IncomingSender, Secret};
+pub use protocol::digest::ReplicaDigest;
 pub use protocol::extension::ExtensionRequest;
 pub use protocol::groups::GroupStatus;
 pub use protocol::keepalive::enable_keepalive;

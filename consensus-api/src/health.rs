@@ -91,12 +91,23 @@ problem_kinds! {
     UnderReplicated = "under_replicated",
     /// Transactions hold locks that the table cannot resolve.
     StuckLocks = "stuck_locks",
+    /// A partition refuses writes that add data, because a host has reached its limit.
+    WritesRefused = "writes_refused",
+    /// No backup of a table can begin.
+    BackupBlocked = "backup_blocked",
 }
 
 impl ProblemKind {
     /// Returns whether a [`Condition`] of this kind describes the whole cluster, instead of the member that reports the condition.
     pub const fn is_cluster_wide(self) -> bool {
-        matches!(self, Self::PartitionUnavailable | Self::UnderReplicated | Self::StuckLocks)
+        matches!(
+            self,
+            Self::PartitionUnavailable
+                | Self::UnderReplicated
+                | Self::StuckLocks
+                | Self::WritesRefused
+                | Self::BackupBlocked
+        )
     }
 }
 

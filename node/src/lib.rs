@@ -74,7 +74,10 @@ pub use backup::{BackupError, BackupInfo};
 pub use backup::{Utc, format::CheckedReader};
 #[allow(deprecated, reason = "a released name")]
 pub use compat::MemoryLogs;
-pub use disk::{ApplyBatch, DiskError, DiskQueryable, DiskSnapshot, DiskStateMachine, Export, OnDisk};
+pub use disk::{
+    ApplyBatch, DigestView, DiskError, DiskQueryable, DiskSnapshot, DiskStateMachine, Export, OnDisk,
+    RowDigest,
+};
 pub use handle::Node;
 pub use handle::changes::{Change, ChangeError, Changes};
 #[doc(hidden)]

@@ -218,6 +218,7 @@ tests::on_every_engine! { tests::mount:
     }
     disk_recovery {
         backup_restores_data_and_sessions,
+        restore_beside_damaged_database_replaces_database,
         unsafe_recovery_from_copy_of_database_keeps_data,
         installed_copy_gets_version_of_its_content,
         unsafe_recovery_keeps_entries_that_only_database_has,
@@ -236,6 +237,7 @@ tests::on_every_engine! { tests::mount:
         new_member_replaying_log_gets_same_members needs MembershipChange,
         changes_omit_retries_and_resume_on_any_member,
         changes_at_compacted_position_fail_with_first_position,
+        changes_after_last_command_survive_compaction_and_restore,
         changes_at_cursor_from_before_restore_are_refused,
         changes_from_start_follow_the_initial_state,
         outbox_with_slow_receiver_acknowledges_before_batch_ends,

@@ -11,7 +11,7 @@ use testkit::requested_seeds;
 use crate::files::Files;
 
 /// The coverage marks that a large sample must hit.
-const EVENTS: [&str; 12] = [
+const EVENTS: [&str; 14] = [
     "writes answered",
     "reads answered",
     "blank initial states",
@@ -24,6 +24,8 @@ const EVENTS: [&str; 12] = [
     "group numbers reused",
     "writes in restored sessions",
     "sessions of earlier incarnations refused",
+    "changes consumed",
+    "cursors of earlier incarnations refused",
 ];
 
 /// The additional coverage marks on engines that can add members.

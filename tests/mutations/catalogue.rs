@@ -20,10 +20,11 @@ const OF_GROUPS: [&str; 7] = [
 ];
 
 /// The bugs that need a second incarnation of a cluster, or a mistake at its bootstrap.
-const OF_INCARNATIONS: [&str; 4] = [
+const OF_INCARNATIONS: [&str; 5] = [
     "node/any-cluster-id",
     "node/any-given-state",
     "node/any-initial-state",
+    "node/cursor-of-any-cluster",
     "node/session-id-is-a-position",
 ];
 
@@ -104,6 +105,7 @@ pub(crate) const ALL: &[Mutation] = &[
     mutation("node/bootstrap-without-all-members", "a disk votes before every initial member has connected"),
     mutation("node/cache-never-shrinks", "entries never leave memory"),
     mutation("node/checkpoint-without-flush", "the log is compacted although the database is not flushed"),
+    mutation("node/cursor-of-any-cluster", "a change stream continues at the cursor of an earlier incarnation"),
     mutation("node/duplicates-not-recorded", "a change stream includes the retries of sessions"),
     mutation("node/forwarded-twice", "a duplicate of a forwarded proposal is proposed again"),
     mutation("node/full-log-takes-commands", "a node whose disk is full writes commands into the space that is reserved for its votes"),

@@ -7,11 +7,12 @@ use testkit::incarnations::{Failed, Plan, Property, run};
 use crate::hosted::files::Files;
 
 /// Each property, with a seeded bug that violates it.
-const ROWS: [(Property, &str); 5] = [
+const ROWS: [(Property, &str); 6] = [
     (Property::Isolation, "node/any-cluster-id"),
     (Property::Agreement, "node/any-initial-state"),
     (Property::Agreement, "node/any-given-state"),
     (Property::Sessions, "node/session-id-is-a-position"),
+    (Property::Cursors, "node/cursor-of-any-cluster"),
     (Property::Progress, "node/bootstrap-without-all-members"),
 ];
 

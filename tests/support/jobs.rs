@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fs, io, thread};
 
-use quorate::disk::{ApplyBatch, DiskError, DiskQueryable, DiskStateMachine, Export};
+use quorate::disk::{ApplyBatch, DigestView, DiskError, DiskQueryable, DiskStateMachine, Export};
 use quorate::machine::{LogTime, Member};
 use quorate::outbox::{Outbox, OutboxQueue};
 use quorate::{ApplyContext, Queryable, StateMachine, snapshot_with_serde};
@@ -314,6 +314,14 @@ impl<const WANTS_MEMBERS: bool> DiskStateMachine for DiskJobs<WANTS_MEMBERS> {
         Ok(Export::new(move |directory| {
             fs::write(directory.join("padding"), vec![number as u8; padding_bytes])?;
             Self::write(&directory.join(FILE), &file.map_or(Ok(view), |file| Self::read(&file))?)
+        }))
+    }
+
+    fn digest_view(&self) -> Result<DigestView, DiskError> {
+        let view = serde_json::to_vec(&self.jobs())?;
+        Ok(DigestView::new(move |digest| {
+            digest.add([view]);
+            Ok(())
         }))
     }
 

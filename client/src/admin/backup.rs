@@ -3,89 +3,26 @@
 #[cfg(test)]
 mod tests;
 
-use std::io;
 use std::pin::pin;
-use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::Error;
-use credentials::{Reader, Writer};
 use futures::future::join;
 use node::BackupInfo;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, duplex};
-use tokio::time::timeout;
 
 use crate::admin::AdminClient;
+use crate::admin::streaming::{Frame, NUMBER, StreamingCall, TIMED_OUT, next};
 use crate::client::remote::Remote;
 use crate::protocol::admin_call::AdminCall;
 use crate::protocol::message::Reply;
-use crate::protocol::stream::{read_frame, write_flushed};
-use crate::protocol::wire::{self, CHUNK_BYTES_MAX, Call, CallResult, OVERHEAD_BYTES};
+use crate::protocol::stream::write_flushed;
+use crate::protocol::wire::{self, CHUNK_BYTES_MAX};
 
-/// Request number on a backup connection, which carries only a single request.
-const NUMBER: u64 = 1;
-/// Maximum size in bytes of a member's reply, which holds at most an error message.
-const RESPONSE_BYTES_MAX: usize = 64 << 10;
-/// Time without any frame after which a member counts as hung.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-const TIMED_OUT: &str = "has sent nothing for 30 s";
-const CLOSED: &str = "closed the connection";
 const RESTORE_UNKNOWN: &str =
     "the connection broke before the node confirmed the restore; check the node's log";
 const RESTORE_TIMED_OUT: &str =
     "the node was sent the whole backup, and has not responded for 30 s; check its log, and restart it";
-
-/// A dedicated connection for a backup or a restore.
-struct BackupConnection<'a> {
-    address: &'a str,
-    reader: Reader,
-    writer: Writer,
-}
-
-/// A frame that a member sends during a backup or a restore.
-enum BackupFrame {
-    Chunk(Bytes),
-    Reply(CallResult),
-}
-
-impl<'a> BackupConnection<'a> {
-    /// Connects and sends `call`.
-    async fn begin(address: &'a str, remote: &Remote, call: AdminCall) -> Result<Self, Error> {
-        let (reader, writer) = remote.dial().await?.into_split();
-        let mut connection = Self { address, reader, writer };
-        let sent = connection.send(&wire::encode_call(NUMBER, &Call::Admin(call))).await;
-        sent.map_err(|error| Error::unreachable(address, &error.to_string()))?;
-        Ok(connection)
-    }
-
-    async fn send(&mut self, frame: &[u8]) -> io::Result<()> {
-        write_flushed(&mut self.writer, frame).await
-    }
-
-    async fn next(&mut self) -> Result<BackupFrame, &'static str> {
-        next(&mut self.reader).await
-    }
-}
-
-/// Returns the next non-empty chunk or the reply. The error is `CLOSED` or `TIMED_OUT`.
-async fn next(reader: &mut Reader) -> Result<BackupFrame, &'static str> {
-    loop {
-        match timeout(IDLE_TIMEOUT, read(reader)).await {
-            Ok(Some(BackupFrame::Chunk(chunk))) if chunk.is_empty() => {}
-            Ok(sent) => return sent.ok_or(CLOSED),
-            Err(_) => return Err(TIMED_OUT),
-        }
-    }
-}
-
-/// Reads and decodes a frame. Returns `None` if the connection broke or the frame is invalid.
-async fn read(reader: &mut Reader) -> Option<BackupFrame> {
-    let contents = read_frame(reader, RESPONSE_BYTES_MAX.max(CHUNK_BYTES_MAX) + OVERHEAD_BYTES).await.ok()?;
-    match wire::decode_chunk(&contents) {
-        Some(chunk) => Some(BackupFrame::Chunk(chunk)),
-        None => wire::decode_reply(contents).ok().map(|(_, call_result, _)| BackupFrame::Reply(call_result)),
-    }
-}
 
 impl AdminClient {
     /// Writes a backup of the cluster's state to `to`, like [`Node::backup`](node::Node::backup), from the first member that responds. The
@@ -116,7 +53,7 @@ impl AdminClient {
         };
         for (address, remote) in &self.members {
             let mut connection =
-                match BackupConnection::begin(address, remote, AdminCall::Backup { is_local }).await {
+                match StreamingCall::begin(address, remote, AdminCall::Backup { is_local }).await {
                     Ok(connection) => connection,
                     Err(error) => {
                         last_error = error;
@@ -124,17 +61,17 @@ impl AdminClient {
                     }
                 };
             match connection.next().await {
-                Ok(BackupFrame::Chunk(first)) => return connection.receive(first, &mut to, described).await,
+                Ok(Frame::Chunk(first)) => return connection.receive(first, &mut to, described).await,
                 // Another member may reach the leader.
-                Ok(BackupFrame::Reply((
+                Ok(Frame::Reply((
                     _,
                     Err(error @ (Error::NoLeader { .. } | Error::Lagging { .. } | Error::Stopped { .. })),
                 ))) => {
                     last_error = error;
                 }
-                Ok(BackupFrame::Reply((_, Err(error)))) => return Err(error),
+                Ok(Frame::Reply((_, Err(error)))) => return Err(error),
                 Err(TIMED_OUT) => last_error = Error::unreachable(address, &format!("it {TIMED_OUT}")),
-                Ok(BackupFrame::Reply((_, Ok(_)))) | Err(_) => {
+                Ok(Frame::Reply((_, Ok(_)))) | Err(_) => {
                     last_error = Error::unreachable(
                         address,
                         "it closed the connection; an older version does not support backups on the client port",
@@ -152,10 +89,10 @@ impl AdminClient {
     /// [`Error::Refused`] if this client may not administer; [`Error::is_unreachable`] if the node does not respond.
     pub async fn awaits_backup(&self) -> Result<bool, Error> {
         let (address, remote) = self.only_node()?;
-        let mut connection = BackupConnection::begin(address, remote, AdminCall::AwaitsBackup).await?;
+        let mut connection = StreamingCall::begin(address, remote, AdminCall::AwaitsBackup).await?;
         match connection.next().await {
-            Ok(BackupFrame::Reply((_, Ok(Reply::Query(response))))) => Ok(*response == [1]),
-            Ok(BackupFrame::Reply((_, Err(error)))) => Err(error),
+            Ok(Frame::Reply((_, Ok(Reply::Query(response))))) => Ok(*response == [1]),
+            Ok(Frame::Reply((_, Err(error)))) => Err(error),
             Ok(_) => Err(Error::unreachable(address, "its response is invalid")),
             Err(problem) => Err(Error::unreachable(address, &format!("it {problem}"))),
         }
@@ -169,12 +106,12 @@ impl AdminClient {
     /// without a frame from the node.
     pub async fn restore(&self, mut backup: impl AsyncRead + Unpin + Send) -> Result<(), Error> {
         let (address, remote) = self.only_node()?;
-        let BackupConnection { mut reader, mut writer, .. } =
-            BackupConnection::begin(address, remote, AdminCall::Restore).await?;
+        let StreamingCall { mut reader, mut writer, .. } =
+            StreamingCall::begin(address, remote, AdminCall::Restore).await?;
         // The node may be busy with another backup for a long time, and sends heartbeats meanwhile.
         match next(&mut reader).await {
-            Ok(BackupFrame::Reply((_, started))) => started?,
-            Ok(BackupFrame::Chunk(_)) => return Err(Error::unreachable(address, "its response is invalid")),
+            Ok(Frame::Reply((_, started))) => started?,
+            Ok(Frame::Chunk(_)) => return Err(Error::unreachable(address, "its response is invalid")),
             Err(problem) => return Err(Error::unreachable(address, &format!("it {problem}"))),
         };
         // Set before the last chunk is sent: from then on the node may complete the restore, even if the connection breaks.
@@ -205,7 +142,7 @@ impl AdminClient {
             }
         };
         match response {
-            Ok(BackupFrame::Reply((_, response))) => response.map(drop),
+            Ok(Frame::Reply((_, response))) => response.map(drop),
             Err(TIMED_OUT) if may_be_complete => Err(Error::OutcomeUnknown { reason: RESTORE_TIMED_OUT }),
             _ if may_be_complete => Err(Error::OutcomeUnknown { reason: RESTORE_UNKNOWN }),
             Err(TIMED_OUT) => refused(format!(
@@ -232,7 +169,7 @@ fn refused<T>(reason: String) -> Result<T, Error> {
     Err(Error::Refused { reason })
 }
 
-impl BackupConnection<'_> {
+impl StreamingCall<'_> {
     /// Writes the incoming chunks to `to`, and verifies the backup concurrently.
     async fn receive(
         mut self,
@@ -251,9 +188,9 @@ impl BackupConnection<'_> {
                 let _ = copy.write_all(&chunk).await;
                 bytes += chunk.len() as u64;
                 chunk = match self.next().await {
-                    Ok(BackupFrame::Chunk(chunk)) => chunk,
-                    Ok(BackupFrame::Reply((_, Ok(_)))) => break,
-                    Ok(BackupFrame::Reply((_, Err(error)))) => return Err(error),
+                    Ok(Frame::Chunk(chunk)) => chunk,
+                    Ok(Frame::Reply((_, Ok(_)))) => break,
+                    Ok(Frame::Reply((_, Err(error)))) => return Err(error),
                     Err(problem) => {
                         let address = self.address;
                         return refused(format!(

@@ -1,6 +1,8 @@
 //! [`AdminClient`]: administers a cluster through the client listeners of its members.
 
 mod backup;
+mod comparison;
+mod streaming;
 
 use std::time::Duration;
 

@@ -50,6 +50,10 @@ pub(crate) enum AdminCall {
     Health,
     /// Lists the names of the extensions that a listener serves. Valid only on a connection to `NO_GROUP`.
     Extensions,
+    /// Requests the digest of the state after the no-op write with `marker`. The member sends a chunk once it expects that write.
+    Digest {
+        marker: [u8; 16],
+    },
 }
 
 impl AdminCall {
@@ -94,13 +98,16 @@ impl AdminCall {
             Self::NoopRead => (16, None, ""),
             Self::Health => (17, None, ""),
             Self::Extensions => (18, None, ""),
+            Self::Digest { .. } => (19, None, ""),
         };
         out.put_u8(kind);
         out.put_u8(u8::from(node.is_some()));
         out.put_u64_le(node.map_or(0, |node| node.0));
         out.put_slice(address.as_bytes());
-        if let Self::NoopWrite { padding } = self {
-            out.put_slice(padding);
+        match self {
+            Self::NoopWrite { padding } => out.put_slice(padding),
+            Self::Digest { marker } => out.put_slice(marker),
+            _ => {}
         }
     }
 
@@ -128,6 +135,7 @@ impl AdminCall {
             16 => Self::NoopRead,
             17 => Self::Health,
             18 => Self::Extensions,
+            19 => Self::Digest { marker: from[..].try_into().map_err(|_| WireError("an invalid marker"))? },
             _ => return Err(WireError("an unknown admin call")),
         })
     }
@@ -168,6 +176,7 @@ mod tests {
             AdminCall::NoopRead,
             AdminCall::Health,
             AdminCall::Extensions,
+            AdminCall::Digest { marker: [7; 16] },
         ] {
             assert_eq!(AdminCall::decode(encoded(&call)), Ok(call));
         }
@@ -182,7 +191,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn decode_arbitrary_bytes_never_panics(kind in 0..20_u8, noise: Vec<u8>) {
+        fn decode_arbitrary_bytes_never_panics(kind in 0..21_u8, noise: Vec<u8>) {
             let _ = AdminCall::decode([&[kind], &noise[..]].concat().into());
         }
     }

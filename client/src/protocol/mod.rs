@@ -1,6 +1,7 @@
 //! The client protocol: messages, their wire format, and the socket and TLS support that both sides use.
 
 pub(crate) mod admin_call;
+pub(crate) mod digest;
 pub(crate) mod extension;
 pub(crate) mod groups;
 pub(crate) mod keepalive;

@@ -6,14 +6,16 @@ use bytes::Bytes;
 use consensus_api::{Error, GroupId, PeerConnection};
 use futures::future::join;
 use node::{AnyNode, Host, ReadLevel, Status};
-use tokio::io::{AsyncReadExt, DuplexStream, duplex};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 
 use crate::protocol::admin_call::AdminCall;
+use crate::protocol::digest::ReplicaDigest;
 use crate::protocol::status;
 use crate::protocol::wire::{self, CHUNK_BYTES_MAX, HEARTBEAT_INTERVAL};
 use crate::server::budget::{Outgoing, Reservation};
+use crate::server::connection::Caller;
 
 /// Maximum number of queued chunks per backup.
 const CHUNKS_MAX: usize = 4;
@@ -61,6 +63,7 @@ pub(crate) async fn execute_admin_call(
     call: AdminCall,
     node: &AnyNode,
     host: Option<&dyn AnyHost>,
+    caller: Caller<'_>,
 ) -> Result<Bytes, Error> {
     match call {
         AdminCall::Status => {
@@ -71,6 +74,9 @@ pub(crate) async fn execute_admin_call(
         AdminCall::Members => return Ok(node.members().await?.encode()),
         AdminCall::TakeSnapshot => {
             return Ok(Bytes::copy_from_slice(&node.take_snapshot().await?.0.to_le_bytes()));
+        }
+        AdminCall::Digest { marker } => {
+            return send_digest(node, marker, caller.number, caller.replies).await;
         }
         AdminCall::AwaitsBackup => return Ok(Bytes::from_static(&[0])),
         AdminCall::Groups | AdminCall::Extensions => {
@@ -101,6 +107,24 @@ pub(crate) async fn send_backup(
     let (to, from) = duplex(CHUNK_BYTES_MAX);
     let backup = async { if is_local { node.backup_local(to).await } else { node.backup(to).await } };
     join(backup, send_chunks(from, number, replies)).await.0.map(drop)
+}
+
+/// Returns the encoded digest of the state at `marker`. Sends a chunk once the node expects the marker, and heartbeats from then on.
+async fn send_digest(
+    node: &AnyNode,
+    marker: [u8; 16],
+    number: u64,
+    replies: &mpsc::Sender<Outgoing>,
+) -> Result<Bytes, Error> {
+    let (mut to, from) = duplex(1);
+    let digest = async move {
+        let digest = node.prepare_digest(marker).await?;
+        // The client may have disconnected.
+        let _ = to.write_all(&[1]).await;
+        let (index, digest) = digest.await?;
+        Ok(ReplicaDigest { node: node.id(), index, digest }.encode())
+    };
+    join(digest, send_chunks(from, number, replies)).await.0
 }
 
 /// Queues the bytes of `from` as chunks, and an empty chunk whenever `HEARTBEAT_INTERVAL` passes without data.

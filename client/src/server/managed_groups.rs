@@ -75,7 +75,7 @@ impl Handler for ManagedGroup {
         let is_read_only = call.permission() == Some(Permission::Read);
         let (result, no_leader_reason) = match self.admit(call, caller.permission) {
             Ok((call, node)) => {
-                let reply = execute_admin_call(call, &node, self.groups.host.as_deref()).await;
+                let reply = execute_admin_call(call, &node, self.groups.host.as_deref(), caller).await;
                 let reason = no_leader_reason(&node, &reply);
                 ((node.known_leader(), reply.map(Reply::Query)), reason)
             }
@@ -85,11 +85,14 @@ impl Handler for ManagedGroup {
     }
 }
 
-/// Returns whether `call` neither accesses the state machine nor changes the membership.
+/// Returns whether `call` changes neither the state nor the membership, and returns no part of the state.
 const fn keeps_state_and_members(call: &AdminCall) -> bool {
     call.is_read_only()
         || matches!(
             call,
-            AdminCall::TakeSnapshot | AdminCall::TransferLeadership { .. } | AdminCall::NoopWrite { .. }
+            AdminCall::TakeSnapshot
+                | AdminCall::TransferLeadership { .. }
+                | AdminCall::NoopWrite { .. }
+                | AdminCall::Digest { .. }
         )
 }

@@ -136,9 +136,14 @@ async fn handle_call(
         Call::Admin(AdminCall::Backup { is_local }) => {
             send_backup(&server.node, is_local, number, replies).await.map(|()| Reply::Query(Bytes::new()))
         }
-        Call::Admin(call) => {
-            execute_admin_call(call, &server.node, server.host.as_deref()).await.map(Reply::Query)
-        }
+        Call::Admin(call) => execute_admin_call(
+            call,
+            &server.node,
+            server.host.as_deref(),
+            Caller { number, permission, replies },
+        )
+        .await
+        .map(Reply::Query),
         Call::Extension(_) => Err(Error::Refused { reason: NAMES_NO_EXTENSION.to_owned() }),
     };
     ((server.node.known_leader(), reply), reserved)

@@ -22,6 +22,12 @@ pub type Transaction<'a, S> = &'a mut dyn FnMut(Execute<'_, S>) -> Result<Record
 /// Copies a consistent view of the database into an empty directory.
 pub type ExportFn = Box<dyn FnOnce(&Path) -> Result<(), Failure> + Send>;
 
+/// Computes the digest of a consistent view of a state.
+pub type DigestFn = Box<dyn FnOnce() -> Result<u128, Failure> + Send>;
+
+/// The content of a checkpoint: a snapshot that refers to the database, and holds no copy of it.
+pub const CHECKPOINT_MAGIC: &[u8; 16] = b"quorate check 1\n";
+
 /// The lowest key of a record that the applier owns. Lower keys belong to the implementation of [`Database`].
 pub const FIRST_RECORD_KEY: u32 = 1;
 
@@ -56,6 +62,9 @@ pub trait Database<S: StateMachine>: Send + Sync {
 
     /// Takes a consistent view of the database.
     fn export(&self) -> Result<ExportFn, Failure>;
+
+    /// Takes a consistent view of the database, for a comparison of replicas.
+    fn digest_view(&self) -> Result<DigestFn, Failure>;
 
     /// Returns the directory for the database and for snapshots in transfer.
     fn directory(&self) -> &Path;

@@ -23,7 +23,7 @@ use std::time::Duration;
 use program::{LogFormat, Logging, address};
 use quorate::client::InProcess;
 use quorate::config::ClientConfig;
-use quorate::disk::{ApplyBatch, DiskError, DiskQueryable, DiskStateMachine, Export, OnDisk};
+use quorate::disk::{ApplyBatch, DigestView, DiskError, DiskQueryable, DiskStateMachine, Export, OnDisk};
 use quorate::{Client, FileLog, Node, NodeConfig, Raft, Tcp};
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition};
 use serde::Deserialize;
@@ -102,6 +102,17 @@ impl DiskStateMachine for Texts {
                 let (name, text) = pair?;
                 Ok((name.value().to_owned(), text.value().to_owned()))
             }))
+        }))
+    }
+
+    fn digest_view(&self) -> Result<DigestView, DiskError> {
+        let view = self.0.begin_read()?.open_table(TEXTS)?;
+        Ok(DigestView::new(move |digest| {
+            for pair in view.iter()? {
+                let (name, text) = pair?;
+                digest.add([name.value(), text.value()]);
+            }
+            Ok(())
         }))
     }
 

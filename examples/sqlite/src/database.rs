@@ -5,9 +5,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard};
 
-use quorate::disk::DiskError;
+use quorate::disk::{DiskError, RowDigest};
 use rusqlite::backup::{Backup, StepResult};
 use rusqlite::hooks::Wal;
+use rusqlite::types::ValueRef;
 use rusqlite::{Connection, ErrorCode, OpenFlags};
 
 use crate::batch::Batch;
@@ -27,6 +28,16 @@ const WRITER_SETTINGS: &str = "
     PRAGMA temp_store = MEMORY;
     PRAGMA cache_size = -65536;
     PRAGMA journal_size_limit = 134217728;";
+
+/// Returns the name of each replicated table, and the query for its stored values. Page numbers and the node's records differ between
+/// replicas. A virtual column is computed by the reader, whose date functions use the wall clock.
+const REPLICATED_TABLES: &str = "
+    SELECT 'sqlite_schema', 'SELECT type, name, tbl_name, sql FROM sqlite_schema'
+    UNION ALL
+    SELECT name, format('SELECT %s, %s FROM \"%w\"', iif(wr, 0, '_rowid_'),
+        (SELECT group_concat(format('\"%w\"', c.name) ORDER BY c.cid) FROM pragma_table_xinfo(t.name) AS c WHERE c.hidden != 2), name)
+    FROM pragma_table_list AS t
+    WHERE schema = 'main' AND type = 'table' AND name NOT IN ('sqlite_schema', 'quorate_records')";
 
 const POISONED: &str = "a thread panicked while it used the database; restart the member";
 
@@ -99,7 +110,14 @@ impl Sqlite {
         Ok(result)
     }
 
-    pub(crate) fn open_reader(&self) -> rusqlite::Result<Guarded> {
+    /// Returns a connection that keeps seeing the current state. `BEGIN` alone takes no view. The first read does.
+    pub(crate) fn open_view(&self) -> rusqlite::Result<Guarded> {
+        let view = self.open_reader()?;
+        view.execute_batch("BEGIN; SELECT count(*) FROM sqlite_schema")?;
+        Ok(view)
+    }
+
+    fn open_reader(&self) -> rusqlite::Result<Guarded> {
         let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         Guarded::reader(Connection::open_with_flags(&self.path, flags)?, self.steps_max)
     }
@@ -133,4 +151,32 @@ pub(crate) fn copy(view: &Connection, directory: &Path) -> Result<(), DiskError>
         return Err(format!("SQLite's backup ended with {result:?}").into());
     }
     Ok(copy.close().map_err(|(_, error)| error)?)
+}
+
+/// Adds the schema and all rows, as the open transaction of `view` sees them, to `digest`.
+pub(crate) fn add_rows(view: &Connection, digest: &mut RowDigest) -> rusqlite::Result<()> {
+    for table in view.prepare(REPLICATED_TABLES)?.query_map([], |row| <(String, String)>::try_from(row))? {
+        let (name, sql) = table?;
+        let mut statement = view.prepare(&sql)?;
+        let (columns, mut rows) = (statement.column_count(), statement.query([])?);
+        while let Some(row) = rows.next()? {
+            let mut fields = vec![name.clone().into_bytes()];
+            for column in 0..columns {
+                fields.push(tagged(row.get_ref(column)?));
+            }
+            digest.add(fields);
+        }
+    }
+    Ok(())
+}
+
+/// Encodes a value with its type, because the number 1 and the text '1' are different values.
+fn tagged(value: ValueRef<'_>) -> Vec<u8> {
+    match value {
+        ValueRef::Null => vec![0],
+        ValueRef::Integer(number) => [&[1], &number.to_le_bytes()[..]].concat(),
+        ValueRef::Real(number) => [&[2], &number.to_le_bytes()[..]].concat(),
+        ValueRef::Text(bytes) => [&[3], bytes].concat(),
+        ValueRef::Blob(bytes) => [&[4], bytes].concat(),
+    }
 }

@@ -1,11 +1,11 @@
 //! The traits that make [`Sqlite`] a replicated state machine.
 
-use quorate::disk::{ApplyBatch, DiskError, DiskQueryable, DiskStateMachine, Export};
+use quorate::disk::{ApplyBatch, DigestView, DiskError, DiskQueryable, DiskStateMachine, Export};
 use quorate::machine::{LogTime, Member};
 use quorate::outbox::Outbox;
 use rusqlite::OptionalExtension;
 
-use crate::database::copy;
+use crate::database::{add_rows, copy};
 use crate::guard::STRICT_SCHEMAS_VERSION;
 use crate::{Command, Outcome, Sqlite, Statement};
 
@@ -37,11 +37,14 @@ impl DiskStateMachine for Sqlite {
         )?)
     }
 
-    /// `BEGIN` alone takes no view. The first read does.
     fn export(&self) -> Result<Export, DiskError> {
-        let view = self.open_reader()?;
-        view.execute_batch("BEGIN; SELECT count(*) FROM sqlite_schema")?;
+        let view = self.open_view()?;
         Ok(Export::new(move |directory| copy(&view, directory)))
+    }
+
+    fn digest_view(&self) -> Result<DigestView, DiskError> {
+        let view = self.open_view()?;
+        Ok(DigestView::new(move |digest| Ok(add_rows(&view, digest)?)))
     }
 
     fn next_timer(&self) -> Result<Option<(LogTime, Command)>, DiskError> {

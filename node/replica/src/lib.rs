@@ -63,6 +63,7 @@ pub use {
     applier::AnyApplier,
     applier::NEEDS_DISK_STATE,
     applier::catch_panic,
+    applier::comparison::{Marker, OnView},
     applier::disk::REPLACE_NODE,
     applier::initial_snapshot::{initial_version, write_initial_snapshot},
     applier::skipped::Skipped,

@@ -18,13 +18,13 @@ use std::path::{Component, Path, PathBuf};
 use std::thread::{self, JoinHandle};
 
 use bytes::{Buf, BufMut, Bytes};
+pub(super) use consensus_api::database::CHECKPOINT_MAGIC;
 use consensus_api::{SNAPSHOT_CHUNK_BYTES_MAX, Snapshot};
 
 use crate::disk::directory::{OwnedDirectory, io_error, names_in, sync_directory};
 
 pub(super) const MAGIC_BYTES: usize = 16;
 pub(super) const ARCHIVE_MAGIC: &[u8; MAGIC_BYTES] = b"quorate files 1\n";
-pub(super) const CHECKPOINT_MAGIC: &[u8; MAGIC_BYTES] = b"quorate check 1\n";
 /// Maximum size of a manifest in bytes, which is enough for about 1,000,000 files.
 const MANIFEST_BYTES_MAX: usize = 64 << 20;
 /// The length that marks a directory.

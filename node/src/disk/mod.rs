@@ -5,6 +5,7 @@
 //! a small *checkpoint* in place of a snapshot. The database is copied only for a new or lagging member, and for a backup.
 
 pub(crate) mod archive;
+mod digest;
 pub(crate) mod directory;
 mod on_disk;
 pub(crate) mod snapshots;
@@ -18,6 +19,7 @@ use std::path::Path;
 use consensus_api::database::Transaction;
 use consensus_api::{ApplyContext, Failure, LogTime, Member, Payload};
 
+pub use self::digest::{DigestView, RowDigest};
 pub use self::on_disk::{DiskSnapshot, OnDisk};
 
 /// An error of the database. `?` converts any error to this type, and keeps its sources.
@@ -72,6 +74,15 @@ pub trait DiskStateMachine: Send + Sync + Sized + 'static {
     /// # Errors
     /// An error of the database. The transfer or the backup fails, and the node keeps running.
     fn export(&self) -> Result<Export, DiskError>;
+
+    /// Takes a consistent view of the database like [`export`](Self::export), and returns the function that reads its rows. Implement this
+    /// method so that `quorate compare` can compare the replicas. Leave out the node's records, which differ between equal replicas.
+    ///
+    /// # Errors
+    /// An error of the database. The comparison fails, and the node keeps running. The default always fails.
+    fn digest_view(&self) -> Result<DigestView, DiskError> {
+        Err("the service's database cannot be compared; implement `DiskStateMachine::digest_view`".into())
+    }
 
     /// Returns the earliest timer of the state. See [`StateMachine::next_timer`](consensus_api::StateMachine::next_timer).
     ///

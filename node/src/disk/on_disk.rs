@@ -6,7 +6,7 @@ use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use consensus_api::database::{Database, ExportFn, LastError, Records, Transaction};
+use consensus_api::database::{Database, DigestFn, ExportFn, LastError, Records, Transaction};
 use consensus_api::{ApplyContext, Failure, Index, LogTime, Member, Queryable, Snapshot, StateMachine};
 
 use crate::disk::archive::Archive;
@@ -228,6 +228,19 @@ impl<D: DiskStateMachine> Database<OnDisk<D>> for Handle<D> {
     fn export(&self) -> Result<ExportFn, Failure> {
         let (export, view) = (self.call(D::export)?, self.view());
         Ok(Box::new(move |directory| export.copy_to(directory).map_err(|error| view.store.fail(error))))
+    }
+
+    fn digest_view(&self) -> Result<DigestFn, Failure> {
+        // An error concerns only the comparison, so it is not kept as the cause of a later stop.
+        let failure = |error: DiskError| Failure::with_sources(&*error);
+        let opened = self.0.current();
+        let view = opened.database.digest_view().map_err(failure)?;
+        Ok(Box::new(move || {
+            let digest = view.digest().map_err(failure);
+            // The files of a replaced database must exist until the view is read.
+            drop(opened);
+            digest
+        }))
     }
 
     fn directory(&self) -> &Path {

@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use std::fmt;
 
 use bytes::Bytes;
+use consensus_api::mutation::mutated;
 use consensus_api::{
     ChangeCursor, ChangePosition, ClusterId, Entry, EntryKind, Error, Index, Payload, SessionOp, StateMachine,
 };
@@ -15,7 +16,6 @@ use tokio::sync::oneshot;
 
 use crate::handle::Node;
 use crate::handle::request::Request;
-use crate::handle::ticket::ReadFn;
 
 /// A command that the state machine has applied.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -86,6 +86,9 @@ impl<S: StateMachine, D> Node<S, D> {
     /// Continues the stream that has returned `cursor`, like [`changes`](Self::changes). The stream fails with
     /// [`ChangeError::OtherCluster`] if the cursor comes from another cluster.
     pub fn resume_changes(&self, cursor: ChangeCursor) -> Changes<S> {
+        if mutated("node/cursor-of-any-cluster") {
+            return self.changes(cursor.position);
+        }
         Changes { cluster: Some(cursor.cluster), ..self.changes(cursor.position) }
     }
 }
@@ -98,7 +101,17 @@ impl<S: StateMachine> Changes<S> {
     pub async fn next(&mut self) -> Result<Change<S::Command>, ChangeError> {
         loop {
             let Some((position, command)) = self.buffer.front().cloned() else {
-                self.fill().await?;
+                match self.fill().await {
+                    Err(compacted @ ChangeError::Compacted { .. }) => {
+                        let unread = self.unread;
+                        self.unread = self
+                            .node
+                            .on_applier(move |applier| applier.skip_gap(unread))
+                            .await?
+                            .ok_or(compacted)?;
+                    }
+                    filled => filled?,
+                }
                 continue;
             };
             let command = S::Command::decode(command).map_err(|error| unreadable(position.index, error))?;
@@ -151,12 +164,7 @@ impl<S: StateMachine> Changes<S> {
             entries => entries?,
         };
         let Some(last) = entries.last().map(|entry| entry.index) else { return Ok(()) };
-        let (read, skipped) = ReadFn::on_applier(move |applier| applier.skipped().within(first..=last));
-        self.node.shared().send(Request::OnApplier(read))?;
-        let Ok(skipped) = skipped.await else {
-            return Err(self.node.shared().wait_until_stopped().await.into());
-        };
-        let skipped = skipped?;
+        let skipped = self.node.on_applier(move |applier| applier.skipped().within(first..=last)).await?;
         if skipped.known_after() >= first {
             return Err(self.compacted(skipped.known_after()));
         }

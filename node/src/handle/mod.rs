@@ -5,6 +5,7 @@ mod backup;
 mod batch;
 pub(crate) mod budget;
 pub(crate) mod changes;
+mod comparison;
 pub(crate) mod erased;
 pub(crate) mod health;
 pub(crate) mod host_budget;

@@ -7,10 +7,11 @@ use std::sync::{Arc, Mutex};
 
 use consensus_api::{Error, Index, Member, Queryable, StateMachine, Time};
 use futures::future::{Either, select};
-use replica::ReadLevel;
+use replica::{AnyApplier, ReadLevel};
 use tokio::sync::oneshot;
 
 use crate::handle::Node;
+use crate::handle::request::Request;
 use crate::handle::ticket::ReadFn;
 use crate::lock::lock;
 
@@ -97,6 +98,17 @@ impl<S: StateMachine, D> Node<S, D> {
     ) -> Result<A, Error> {
         let panicked = |message| Error::Refused { reason: format!("blocking work panicked: {message}") };
         self.shared().pool.call(work).await.map_err(panicked)
+    }
+
+    /// Runs `work` on the applier after the entries that it has received. Needs no leader.
+    pub(super) async fn on_applier<A: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut AnyApplier) -> A + Send + 'static,
+    ) -> Result<A, Error> {
+        let (read, result) = ReadFn::on_applier(work);
+        self.shared().send(Request::OnApplier(read))?;
+        let Ok(result) = result.await else { return Err(self.shared().wait_until_stopped().await) };
+        result
     }
 
     /// Runs `evaluate` on the pool, unless no thread is free before `deadline`.

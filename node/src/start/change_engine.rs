@@ -7,7 +7,9 @@ use consensus_api::{
     Membership, NodeId, Op, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, StartError, StoreId, WriteSeq,
 };
 
+use crate::start::reconcile::is_checkpoint;
 use crate::worker::block_on::{block_on, run_on_thread};
+use crate::worker::fallback_runtime::FallbackRuntime;
 
 /// Initializes the log `new` for the engine `New`, from the newest snapshot in the log `old` of the engine `Old`. Each log is paired with
 /// the ID of its node. The old log is only read. Returns the snapshot's last index.
@@ -16,8 +18,8 @@ use crate::worker::block_on::{block_on, run_on_thread};
 /// cluster must start from the same snapshot. The members, the sessions, log time and the log indexes carry over.
 ///
 /// # Errors
-/// [`StartError`] if a log belongs to another node or cannot be read or written, if there is no snapshot, if a membership change was in
-/// progress, or if the new log is not empty. After an interrupted attempt, empty the new log's directory before you retry.
+/// [`StartError`] if a log belongs to another node or cannot be read or written, if there is no snapshot, if the state is on disk, if a
+/// membership change was in progress, or if the new log is not empty. After an interrupted attempt, empty the new log's directory before you retry.
 pub async fn change_engine<Old: Engine, New: Engine>(
     cluster: &str,
     old: (NodeId, impl LogStorage),
@@ -42,6 +44,9 @@ async fn copy<Old: Engine, New: Engine>(
     let Some(snapshot) = old.snapshots().latest().await? else {
         return Err(refuse(old_node, "it holds no snapshot to take along; run it until it has taken one"));
     };
+    if is_checkpoint(&*snapshot, old_node, &FallbackRuntime::not_needed())? {
+        return Err(refuse(old_node, "its state is on disk; restore a backup on the new engine instead"));
+    }
     let membership = members_without_stores(snapshot.mark())
         .ok_or_else(|| refuse(old_node, "a membership change is in progress; let it end first"))?;
     attach_empty(&cluster, node, New::NAME, &mut new).await?;

@@ -93,7 +93,7 @@ pub(super) fn check_persisted_index(
 ) -> Result<(), StartError> {
     let Some(persisted) = persisted.filter(|persisted| *persisted > last) else { return Ok(()) };
     let problem = format!(
-        "the state machine says that it holds everything up to entry {persisted}, but the log ends at {last}: one of the two belongs to another node, or was lost; give both an empty directory, and add the node again"
+        "the state machine says that it holds everything up to entry {persisted}, but the log ends at {last}: one of the two belongs to another node, or was lost; give both an empty directory, and add the node again. If the log was just restored from a backup, empty only the directory of the state"
     );
     Err(StartError::Log { node, problem })
 }

@@ -6,6 +6,7 @@ pub(crate) mod placement;
 pub(crate) mod port;
 
 use std::collections::BTreeMap;
+use std::io::Write;
 use std::sync::Arc;
 use std::{mem, thread};
 
@@ -263,6 +264,9 @@ impl Worker {
 
     /// Executes an item of work, and responds to the clients of an entry.
     fn apply(&mut self, work: ApplyWork<ProposalTicket>) -> Result<(), Failure> {
+        if matches!(work, ApplyWork::Snapshot) {
+            self.applier.note_snapshot();
+        }
         match work {
             ApplyWork::Entry { entry, mut tickets } => {
                 release_budget(&mut tickets);
@@ -399,7 +403,7 @@ pub(crate) fn write_snapshot<T: Snapshot>(
     let begun = caught(|| wait_for(&mut owner, snapshots.begin(&mark)));
     let mut writer =
         WriteSnapshot::new(begun.map_err(|message| panicked(&message))?.map_err(refused)?, owner);
-    let written = catch_panic(|| Ok(point.write_to(&mut writer)?));
+    let written = catch_panic(|| Ok(point.write_to(&mut writer).and_then(|()| writer.flush())?));
     if let Some(message) = writer.panicked() {
         return Err(panicked(message));
     }

@@ -43,7 +43,8 @@ pub(crate) fn attach(
 /// Returns the error for a directory with several groups that is opened as the log of a single node.
 pub(crate) fn has_groups(directory: &dyn Folder) -> StorageError {
     let (found, expected) = ("with several groups".to_owned(), "a single node".to_owned());
-    let remedy = "only the program that runs these groups can use it";
+    let remedy =
+        "only the program that runs these groups can use it; after a lost majority, restore a backup";
     StorageError::Foreign { path: directory.path().to_owned(), field: "a host", found, expected, remedy }
 }
 

@@ -1,8 +1,8 @@
 //! Clients. They outlive incarnations, and keep a session until a replica reports it as expired.
 
 use bytes::BytesMut;
-use consensus_api::{Error, Payload, SessionId, SessionOp};
-use node::SessionAnswer;
+use consensus_api::{ChangeCursor, ChangePosition, Error, Payload, SessionId, SessionOp};
+use node::{ChangeError, SessionAnswer};
 
 use super::Property;
 use super::service::Replica;
@@ -19,6 +19,15 @@ pub(super) struct Client {
     sequence: u64,
     /// The command without a response, and the incarnation that it was sent to.
     pending: Option<(u64, usize)>,
+}
+
+/// A consumer of changes, which stores its cursor outside the group.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Consumer {
+    cursor: ChangeCursor,
+    incarnation: usize,
+    /// The number of values in the state at `cursor`.
+    values: usize,
 }
 
 impl World {
@@ -88,6 +97,53 @@ impl Replica {
             world.report(self.node.id(), Err((Property::Sessions, what)));
         }
         world.clients[client].session.get_or_insert((session, self.incarnation));
+    }
+
+    /// Reads the consumer's next change. A consumer without a cursor reads the state instead. Returns whether the consumer has advanced.
+    pub(super) async fn consume(self, world: Shared<World>) -> bool {
+        if self.incarnation != world.lock().incarnation() {
+            return false;
+        }
+        let Some(consumer) = world.lock().consumer else {
+            let read = self.node.read(|machine| (machine.values.0.len(), machine.next_change)).await;
+            let Ok((values, Some(position))) = read else { return false };
+            world.lock().consumer = self.consumer_at(position, values);
+            return true;
+        };
+        let mut changes = self.node.resume_changes(consumer.cursor);
+        let next = changes.next().await;
+        let (mut world, is_own) = (world.lock(), consumer.incarnation == self.incarnation);
+        let expected = world.histories[self.incarnation].value_at(consumer.values);
+        let advanced = match next {
+            Ok(change) if is_own && Some(change.command) == expected => {
+                world.findings.count("changes consumed");
+                self.consumer_at(changes.position(), consumer.values + 1)
+            }
+            Err(ChangeError::OtherCluster { .. }) if !is_own => {
+                world.findings.count("cursors of earlier incarnations refused");
+                None
+            }
+            Err(ChangeError::Compacted { .. }) if is_own => None,
+            Err(ChangeError::Node(_)) => return false,
+            next => {
+                let what =
+                    format!("continues a cursor of incarnation {} with {next:?}", consumer.incarnation);
+                world.report(self.node.id(), Err((Property::Cursors, what)));
+                None
+            }
+        };
+        if world.consumer == Some(consumer) {
+            world.consumer = advanced;
+        }
+        advanced.is_some()
+    }
+
+    fn consumer_at(&self, position: ChangePosition, values: usize) -> Option<Consumer> {
+        Some(Consumer {
+            cursor: self.node.changes(position).cursor()?,
+            incarnation: self.incarnation,
+            values,
+        })
     }
 
     /// Reads the whole state linearizably. Returns whether the read was answered.

@@ -61,6 +61,11 @@ impl History {
         Ok(())
     }
 
+    /// Returns the value at `position` of the state.
+    pub(super) fn value_at(&self, position: usize) -> Option<u64> {
+        self.values.get(position).copied()
+    }
+
     /// Checks a client's response to `command`. The response contains a command and that command's position in the state.
     pub(super) fn acknowledge(&mut self, command: u64, (answered, position): (u64, u64)) -> Checked {
         if answered != command {

@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use consensus_api::{ApplyContext, Failure, NodeId, StateMachine, snapshot_with_serde};
+use consensus_api::{ApplyContext, ChangePosition, Failure, NodeId, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 
 use super::world::World;
@@ -30,6 +30,8 @@ pub(super) struct Machine {
     /// The incarnation that the replica's log belongs to.
     pub(super) incarnation: usize,
     pub(super) values: Values,
+    /// The position after the last command. `None` until this replica applies a command, and after a snapshot is restored.
+    pub(super) next_change: Option<ChangePosition>,
     pub(super) world: Shared<World>,
 }
 
@@ -42,6 +44,7 @@ impl StateMachine for Machine {
         let mut world = self.world.lock();
         let checked = world.histories[self.incarnation].apply(&self.values.0, command);
         world.report(self.node, checked);
+        self.next_change = Some(ChangePosition::from(at).next());
         self.values.apply(at, command)
     }
 
@@ -51,6 +54,7 @@ impl StateMachine for Machine {
 
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
         self.values.restore(from)?;
+        self.next_change = None;
         let mut world = self.world.lock();
         // An initial member with a wrong backup must restore the backup before it can detect the mismatch.
         if world.placements.get(&self.node).is_none_or(|placement| !placement.has_wrong_backup) {

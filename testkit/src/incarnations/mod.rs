@@ -6,7 +6,7 @@
 //!
 //! * A host misses the deletion. It returns with its old log, as an initial member or as a new member.
 //! * An initial member has another state than the others, or a new member is given a state.
-//! * Clients of earlier incarnations keep using their sessions.
+//! * Clients of earlier incarnations keep using their sessions, and a consumer of changes keeps its cursor.
 //!
 //! The operator corrects each mistake after a while. Then all members must converge.
 
@@ -39,6 +39,8 @@ pub enum Property {
     Sessions,
     /// No replica stops without a cause. Once faults and mistakes have ended, every member serves clients.
     Progress,
+    /// A change stream continues only at a cursor of its own incarnation, and then omits no command.
+    Cursors,
 }
 
 impl fmt::Display for Property {
@@ -48,6 +50,7 @@ impl fmt::Display for Property {
             Self::Agreement => "all replicas continue the same initial state",
             Self::Sessions => "a session belongs to one client",
             Self::Progress => "healthy members make progress",
+            Self::Cursors => "a cursor belongs to one incarnation",
         })
     }
 }

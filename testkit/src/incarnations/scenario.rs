@@ -180,6 +180,7 @@ impl Scenario for Incarnations {
                 let is_current = replica.incarnation == world.lock().incarnation();
                 is_current && replica.request(world, client).await
             })),
+            3 => drop(self.spawn(host, Replica::consume)),
             _ => {}
         }
     }

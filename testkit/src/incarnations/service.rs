@@ -105,8 +105,13 @@ impl<E: Engine> Service<E> {
 
     fn start(&self, Placement { incarnation, members, initial_values, .. }: Placement) {
         let id = self.process.id();
-        let machine =
-            Machine { node: id, incarnation, values: Values(initial_values), world: self.world.clone() };
+        let machine = Machine {
+            node: id,
+            incarnation,
+            values: Values(initial_values),
+            next_change: None,
+            world: self.world.clone(),
+        };
         let started = if members.is_empty() {
             self.host.group(GROUP, [id], machine).join().start()
         } else {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use consensus_api::{GroupId, Index, NodeId, SessionId};
 
 use super::Property;
-use super::clients::Client;
+use super::clients::{Client, Consumer};
 use super::history::{Checked, History};
 use crate::hosts::Findings;
 
@@ -26,6 +26,7 @@ pub(super) struct World {
     pub(super) clients: Vec<Client>,
     /// The client that each session ID was given to.
     pub(super) owners: BTreeMap<SessionId, usize>,
+    pub(super) consumer: Option<Consumer>,
     pub(super) last_command: u64,
     pub(super) findings: Findings<Property>,
 }

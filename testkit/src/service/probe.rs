@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use consensus_api::database::{Database, ExportFn, LastError, Records, Transaction};
+use consensus_api::database::{Database, DigestFn, ExportFn, LastError, Records, Transaction};
 use consensus_api::{
     ApplyContext, ClusterId, Failure, Index, LogTime, Member, Payload, PayloadError, PayloadSchema,
     StateMachine,
@@ -309,6 +309,10 @@ impl<S: StateMachine> Database<Probe<S>> for ProbedDatabase<S> {
         };
         let export = self.database.export().inspect_err(&report)?;
         Ok(Box::new(move |directory| export(directory).inspect_err(report)))
+    }
+
+    fn digest_view(&self) -> Result<DigestFn, Failure> {
+        self.database.digest_view()
     }
 
     fn directory(&self) -> &Path {

@@ -120,13 +120,15 @@ pub(crate) async fn panicked_node_releases_lock_and_thread<E: Engine>() {
 }
 
 pub(crate) async fn snapshot_storage_panic_stops_node_with_cause<E: Engine>() {
-    let switch = FaultSwitch::default();
-    let node = faulty_node::<E, _>(&ledgers([1]), 1, &switch).start().unwrap();
-    node.propose(number(1)).await.unwrap();
-    switch.arm(FaultPoint::Snapshots);
-    let error = timeout(TIMEOUT, node.take_snapshot()).await.expect("the request completes").unwrap_err();
-    assert!(error.to_string().contains("Snapshots on purpose"), "{error}");
-    assert_stopped_with(&wait_until_stopped(&node).await, "Snapshots on purpose");
+    for point in [FaultPoint::Snapshots, FaultPoint::SnapshotAppended] {
+        let (switch, cause) = (FaultSwitch::default(), format!("{point:?} on purpose"));
+        let node = faulty_node::<E, _>(&ledgers([1]), 1, &switch).start().unwrap();
+        node.propose(number(1)).await.unwrap();
+        switch.arm(point);
+        let error = timeout(TIMEOUT, node.take_snapshot()).await.expect("the request completes").unwrap_err();
+        assert!(error.to_string().contains(&cause), "{error}");
+        assert_stopped_with(&wait_until_stopped(&node).await, &cause);
+    }
 }
 
 pub(crate) async fn runtime_dropped_stops_node_and_completes_requests<E: Engine>() {

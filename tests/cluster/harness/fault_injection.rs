@@ -34,6 +34,8 @@ pub(crate) enum FaultPoint {
     Timer,
     /// Any operation of the snapshot storage.
     Snapshots,
+    /// Appending to a snapshot.
+    SnapshotAppended,
     /// Reading a chunk of a snapshot, as for sending it to a peer.
     SnapshotSent,
     /// Starting to receive a snapshot from a peer.
@@ -156,6 +158,7 @@ impl SnapshotWriter for Faulty<Box<dyn SnapshotWriter>> {
     }
 
     async fn append(&mut self, chunk: Bytes) -> Result<(), StorageError> {
+        self.switch.panic_if_armed(FaultPoint::SnapshotAppended);
         self.switch.before_snapshot_operation().await;
         self.inner.append(chunk).await
     }

@@ -4,7 +4,8 @@ use std::fs;
 use std::io::Cursor;
 use std::path::Path;
 
-use quorate::admin::{NewCluster, UnsafeRecovery};
+use node::OpenBackup;
+use quorate::admin::{EngineKind, NewCluster, UnsafeRecovery};
 use quorate::backup::restore_backup;
 use quorate::config::{FileLogConfig, RecoveryMode};
 use quorate::disk::{ApplyBatch, DiskError, DiskStateMachine, Export, OnDisk};
@@ -61,6 +62,27 @@ pub(crate) async fn backup_restores_data_and_sessions<E: Engine>() {
     let nodes = site.start_all::<E>().await;
     assert_eq!(add_once(&nodes[1], session, 0, 9).await, 10);
     stop(nodes).await;
+    assert_continues::<E>(&site).await;
+}
+
+pub(crate) async fn restore_beside_damaged_database_replaces_database<E: Engine>() {
+    let old = Site::new(&[1]);
+    let (node, mut backup) = (old.start::<E>(1).await, Vec::new());
+    add_all(&node, 0..10).await;
+    node.backup(&mut backup).await.unwrap();
+    node.shutdown().await;
+    let (site, new) = new_cluster();
+    for id in 1..=3 {
+        copy_directory(&old.state_directory(1), &site.state_directory(id));
+        let name = site.names(id).into_iter().find(|name| name.starts_with("db-")).unwrap();
+        let file = site.state_directory(id).join(name).join("jobs.json");
+        fs::write(&file, fs::read_to_string(&file).unwrap().replacen("[0,1,", "[0,99,", 1)).unwrap();
+        let opened = OpenBackup::open(Cursor::new(backup.clone())).await.unwrap();
+        opened
+            .restore_unchecked(EngineKind::of::<E>(), &new, (NodeId(id), site.setup.log(id)))
+            .await
+            .unwrap();
+    }
     assert_continues::<E>(&site).await;
 }
 

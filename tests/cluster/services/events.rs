@@ -18,7 +18,7 @@ use tests::{ClusterSetup, stop};
 use tokio::time::sleep;
 
 use super::disk::add_all;
-use super::site::{Site, add_once, numbers, open_session};
+use super::site::{DiskNode, Site, add_once, numbers, open_session};
 
 const LOCAL: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 
@@ -251,6 +251,37 @@ pub(crate) async fn changes_at_compacted_position_fail_with_first_position<E: En
     assert_eq!((wanted, slow.position()), (ChangePosition::START, ChangePosition::START));
     let mut resumed = node.changes(first);
     while resumed.next().await.unwrap().command != Command::Add(50) {}
+    node.shutdown().await;
+}
+
+pub(crate) async fn changes_after_last_command_survive_compaction_and_restore<E: Engine>() {
+    /// Asserts that a stream at `position` returns the next command, which is proposed after a compaction.
+    async fn assert_continues(node: &DiskNode, position: ChangePosition) -> ChangePosition {
+        node.propose_noop(Vec::new().into()).await.unwrap();
+        node.take_snapshot().await.unwrap();
+        node.propose(Command::Add(7)).await.unwrap();
+        let change = node.changes(position).next().await.unwrap();
+        assert_eq!(change.command, Command::Add(7));
+        change.position
+    }
+    let (old, mut backup) = (Site::new(&[1]), Vec::new());
+    let node = old.start::<E>(1).await;
+    let (index, _) = node.propose_indexed(Command::Add(0)).await.unwrap();
+    node.take_snapshot().await.unwrap();
+    node.shutdown().await;
+    let node = old.start::<E>(1).await;
+    let last = assert_continues(&node, ChangePosition { index, offset: 1 }).await;
+    node.backup(&mut backup).await.unwrap();
+    node.shutdown().await;
+
+    let mut site = Site::new(&[1]);
+    site.setup.name = "new";
+    let (new, to) =
+        (NewCluster { name: "new".to_owned(), members: vec![NodeId(1)] }, (NodeId(1), site.setup.log(1)));
+    restore_backup::<E, _>("jobs", Cursor::new(backup), &new, to, site.state(1)).await.unwrap();
+    let node = site.start::<E>(1).await;
+    assert!(matches!(node.changes(last).next().await, Err(ChangeError::Compacted { .. })));
+    assert_continues(&node, last.next()).await;
     node.shutdown().await;
 }
 

@@ -1,7 +1,11 @@
 //! Tests of backups and restores whose peer hangs or disconnects.
 
+use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
+use crate::protocol::stream::read_frame;
+use crate::protocol::wire::OVERHEAD_BYTES;
 use credentials::{ByteStream, Socket};
 use node::BackupError;
 use tokio::join;
@@ -9,6 +13,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc};
 
 use super::*;
+use crate::admin::streaming::IDLE_TIMEOUT;
 use crate::protocol::keepalive::enable_keepalive;
 use crate::protocol::permission::Permission;
 use crate::protocol::wire::HEARTBEAT_INTERVAL;
@@ -72,8 +77,8 @@ async fn restore_without_end_marker_fails() {
     let sending = async {
         assert_eq!(admin.awaits_backup().await, Ok(true));
         let (address, remote) = &admin.members[0];
-        let mut connection = BackupConnection::begin(address, remote, AdminCall::Restore).await.unwrap();
-        assert!(matches!(connection.next().await, Ok(BackupFrame::Reply((_, Ok(_))))));
+        let mut connection = StreamingCall::begin(address, remote, AdminCall::Restore).await.unwrap();
+        assert!(matches!(connection.next().await, Ok(Frame::Reply((_, Ok(_))))));
         // All data arrives, but the empty chunk that marks the end does not.
         connection.send(&wire::encode_chunk(NUMBER, b"a backup")).await.unwrap();
         drop(connection);

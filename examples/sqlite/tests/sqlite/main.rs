@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 mod determinism;
+mod differential;
 mod processes;
 mod simulation;
 mod storage;

@@ -4,7 +4,7 @@
 //!
 //! ```text
 //!  key 1    progress: u8 format, u64 index, generation, u64 log time, version, optional cluster ID, u32 number of journal records,
-//!           u32 length and membership, timers and labels
+//!           u32 length and membership, timers and labels, position after the last command
 //!  key 2    base: the session table as in a snapshot, then the skipped commands
 //!  key 3..  journal: for each later transaction with session requests, u32 length and the changes, then the skipped commands
 //! ```
@@ -16,10 +16,12 @@ use std::io::Read;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
-use consensus_api::database::{FIRST_RECORD_KEY, Records};
+use consensus_api::database::{CHECKPOINT_MAGIC, FIRST_RECORD_KEY, Records};
 use consensus_api::mutation::mutated;
 use consensus_api::{ClusterId, Entry, Failure, Generation, Index, LogTime, Membership, SnapshotMark};
 
+use crate::applier::command_gap::{get_commands_end, put_commands_end};
+use crate::applier::comparison::has_marker;
 use crate::applier::control::ControlState;
 use crate::applier::machine::AnyDatabase;
 use crate::applier::sessions::{Limits, Sessions};
@@ -92,15 +94,20 @@ impl AnyApplier {
     }
 
     /// Applies the next entries, and returns the responses for each entry. A state on disk commits them in 1 transaction, and in a further
-    /// transaction from each change of the agreed version on. The responses are kept only for the positions in `entries` at which
-    /// `is_awaited` returns true, because each response needs an allocation.
+    /// transaction from each change of the agreed version on, and after the marker of a comparison. The responses are kept only for
+    /// the positions in `entries` at which `is_awaited` returns true, because each response needs an allocation.
     pub fn apply_all(
         &mut self,
         entries: &[Entry],
         is_awaited: &dyn Fn(usize) -> bool,
     ) -> Result<Vec<Vec<BoxedReply>>, Failure> {
         let mut replies = Vec::with_capacity(entries.len());
-        for entries in entries.chunk_by(|_, next| ClusterVersion::agreed_in(next).is_none()) {
+        let markers = self.expected_markers();
+        let share_transaction = |entry: &Entry, next: &Entry| {
+            ClusterVersion::agreed_in(next).is_none()
+                && !markers.iter().any(|marker| has_marker(entry, marker))
+        };
+        for entries in entries.chunk_by(share_transaction) {
             let agreed = entries.first().and_then(ClusterVersion::agreed_in).unwrap_or_default();
             self.in_transaction(self.version.highest(agreed), |applier, transaction| {
                 entries.iter().try_for_each(|entry| {
@@ -116,6 +123,7 @@ impl AnyApplier {
                     Ok(())
                 })
             })?;
+            entries.last().inspect(|last| self.take_views(last));
         }
         Ok(replies)
     }
@@ -192,6 +200,7 @@ impl AnyApplier {
         out.put_u32_le(journal_records);
         put_bytes(&self.membership.encode(), &mut out);
         self.control.encode(&mut out);
+        put_commands_end(self.commands_end, &mut out);
         out
     }
 
@@ -233,6 +242,7 @@ impl AnyApplier {
         let journal_records = from.try_get_u32_le().ok()?;
         self.membership = Membership::decode(&get_bytes(from).ok()?).ok()?;
         self.control = ControlState::decode(from).ok()?;
+        self.commands_end = get_commands_end(from, self.applied);
         Some(journal_records)
     }
 
@@ -254,8 +264,14 @@ impl AnyApplier {
         let (initial, cluster) = (header.origin.and_then(|it| it.initial), header.origin.map(|it| it.id));
         let is_initial =
             initial.is_some_and(|it| it.index == mark.index && Some(it.content) == database.initial_digest());
+        let mut magic = Vec::new();
+        from.take(CHECKPOINT_MAGIC.len() as u64).read_to_end(&mut magic)?;
         let holds_state = if self.applied == Index::ZERO {
-            is_initial || mark.index == Index::ZERO
+            // A program in memory may have stored its initial state at index 0.
+            is_initial || mark.index == Index::ZERO && header.is_on_disk
+        } else if self.generation != Generation::ZERO && magic != CHECKPOINT_MAGIC {
+            // The database is left from the cluster before a restore, and may be the reason for that restore.
+            false
         } else {
             self.applied == mark.index && self.machine_cluster.is_none_or(|own| Some(own) == cluster)
         };
@@ -265,7 +281,9 @@ impl AnyApplier {
             return self.rewrite_records();
         }
         let records = self.all_records()?;
-        catch_panic(|| database.replace(index, header.version.machine, from, records))?;
+        catch_panic(|| {
+            database.replace(index, header.version.machine, &mut Read::chain(&*magic, from), records)
+        })?;
         database.update_view(&mut self.machine);
         Ok(())
     }

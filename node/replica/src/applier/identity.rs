@@ -9,6 +9,7 @@ use consensus_api::{
 };
 use sha2::{Digest, Sha256};
 
+use crate::applier::command_gap::put_commands_end;
 use crate::applier::{AnyApplier, catch_panic};
 use crate::cluster_version::ClusterVersion;
 use crate::message::state_checksum::StateChecksum;
@@ -101,6 +102,7 @@ impl AnyApplier {
         let mut extension = Vec::new();
         self.control.encode(&mut extension);
         self.skipped.encode(&mut extension);
+        put_commands_end(self.commands_end, &mut extension);
         let (extension, is_on_disk) = (extension.into(), self.disk.is_some());
         SnapshotHeader { origin, extension, is_on_disk, ..SnapshotHeader::new(self.time, version) }
     }

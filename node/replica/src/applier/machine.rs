@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::database::{Database, ExportFn, LastError, Records};
+use consensus_api::database::{Database, DigestFn, ExportFn, LastError, Records};
 use consensus_api::{ClusterId, Failure, Index, LogTime, Member, Payload, Snapshot, StateMachine};
 
 use crate::applier::executor::{Executor, InTransaction};
@@ -170,6 +170,8 @@ pub trait AnyDatabase: Send + Sync {
 
     fn export(&self) -> Result<ExportFn, Failure>;
 
+    fn digest_view(&self) -> Result<DigestFn, Failure>;
+
     fn directory(&self) -> &Path;
 
     fn last_error(&self) -> LastError;
@@ -217,6 +219,10 @@ impl<S: StateMachine> AnyDatabase for Arc<dyn Database<S>> {
 
     fn export(&self) -> Result<ExportFn, Failure> {
         (**self).export()
+    }
+
+    fn digest_view(&self) -> Result<DigestFn, Failure> {
+        (**self).digest_view()
     }
 
     fn directory(&self) -> &Path {

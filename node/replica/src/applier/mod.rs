@@ -1,5 +1,7 @@
 //! [`AnyApplier`]: owns the state machine, and applies committed entries to it.
 
+mod command_gap;
+pub(crate) mod comparison;
 mod control;
 pub(crate) mod disk;
 pub(crate) mod divergence;
@@ -22,10 +24,12 @@ use std::io::{self, Read};
 use bytes::Bytes;
 use consensus_api::mutation::mutated;
 use consensus_api::{
-    ApplyContext, ClusterId, Entry, EntryKind, Error, Failure, Generation, Index, LogTime, Membership,
-    SessionOp, SnapshotMark, StateMachine,
+    ApplyContext, ChangePosition, ClusterId, Entry, EntryKind, Error, Failure, Generation, Index, LogTime,
+    Membership, SessionOp, SnapshotMark, StateMachine,
 };
 
+use crate::applier::command_gap::{CommandGap, get_commands_end};
+use crate::applier::comparison::Comparison;
 use crate::applier::control::ControlState;
 use crate::applier::disk::DiskState;
 use crate::applier::divergence::DivergenceDetector;
@@ -56,11 +60,16 @@ pub struct AnyApplier<M: ?Sized = dyn AnyMachine> {
     sessions: Sessions,
     control: ControlState,
     skipped: Skipped,
+    /// The position after the last applied command, or a later position.
+    commands_end: ChangePosition,
+    /// The gap before the end of the newest snapshot.
+    snapshot_gap: CommandGap,
     /// Whether the members, their labels or the agreed version have changed since the last report.
     have_members_changed: bool,
     /// Set for a state on disk.
     disk: Option<Box<DiskState>>,
     divergence: DivergenceDetector,
+    comparisons: Vec<Comparison>,
     /// The agreed cluster version as of the last applied entry.
     version: ClusterVersion,
     /// The version that this node runs.
@@ -92,6 +101,7 @@ impl<S: StateMachine> AnyApplier<S> {
             supported_version: ClusterVersion::with_machine(machine.machine_version()),
             machine,
             divergence: DivergenceDetector::new(0),
+            comparisons: Vec::new(),
             applied: Index::ZERO,
             generation: Generation::ZERO,
             membership: members,
@@ -99,6 +109,8 @@ impl<S: StateMachine> AnyApplier<S> {
             sessions: Sessions::new(&Limits::CURRENT),
             control: ControlState::default(),
             skipped: Skipped::default(),
+            commands_end: ChangePosition::START,
+            snapshot_gap: CommandGap { from: ChangePosition::START, upto: Index::ZERO },
             have_members_changed: true,
             disk: None,
         }
@@ -175,7 +187,7 @@ impl AnyApplier {
     /// Applies the next entry like [`Applier::apply`].
     pub fn apply(&mut self, entry: &Entry, replies: &mut ReplySink<'_>) -> Result<(), Failure> {
         if self.disk.is_none() {
-            return self.apply_entry(entry, &mut None, replies);
+            return self.apply_entry(entry, &mut None, replies).map(|()| self.take_views(entry));
         }
         for reply in self.apply_all(std::slice::from_ref(entry), &|_| true)?.into_iter().flatten() {
             reply.lend(|reply| replies.send(reply));
@@ -196,6 +208,9 @@ impl AnyApplier {
         self.time = self.time.max(entry.time);
         self.sync_with_origin()?;
         let at = self.context_at(entry, 0);
+        if entry.kind == EntryKind::Commands {
+            self.commands_end = ChangePosition { index: entry.index, offset: entry.count };
+        }
         match entry.kind {
             EntryKind::Sessions if ClusterVersion::agreed_in(entry).is_some() => {
                 self.apply_agreement(entry)?;
@@ -325,6 +340,7 @@ impl AnyApplier {
         };
         let lookup = if session == TIMER_SESSION {
             if self.fire_timer(at, Index(sequence), LogTime(acknowledged), command.clone(), transaction)? {
+                self.commands_end = ChangePosition::from(at).next();
                 return Ok(Ok(SessionAnswer::CarriedOut));
             }
             Lookup::Unknown
@@ -337,6 +353,8 @@ impl AnyApplier {
         is_skipped &= !mutated("node/duplicates-not-recorded");
         if is_skipped {
             self.skipped.push(at.index, at.offset..at.offset + 1);
+        } else {
+            self.commands_end = ChangePosition::from(at).next();
         }
         Ok(match lookup {
             Lookup::New => {
@@ -412,6 +430,8 @@ impl AnyApplier {
         let header = SnapshotHeader::read_from(from)?;
         self.supported_version.check(header.version, "the snapshot")?;
         header.origin.filter(|_| is_own_cluster).map_or(Ok(()), |origin| self.accept_origin(origin))?;
+        let extension = Extension::decode(&header, mark.index)?;
+        self.snapshot_gap = CommandGap { from: extension.commands_end, upto: mark.index };
         let limits = &Limits::CURRENT;
         let sessions =
             if header.has_sessions { Sessions::restore(limits, from)? } else { Sessions::new(limits) };
@@ -438,14 +458,9 @@ impl AnyApplier {
         header: &SnapshotHeader,
         sessions: Sessions,
     ) -> Result<(), Failure> {
-        (self.control, self.skipped) = (ControlState::default(), Skipped::after(mark.index));
-        if !header.extension.is_empty() {
-            let cut_short = |_| Failure("the header of the snapshot is cut short".to_owned());
-            let mut extension = header.extension.clone();
-            (self.control, self.skipped) =
-                (ControlState::decode(&mut extension).map_err(cut_short)?, Skipped::default());
-            self.skipped.extend_from(&mut extension).map_err(cut_short)?;
-        }
+        self.abandon_comparisons();
+        let Extension { control, skipped, commands_end } = Extension::decode(header, mark.index)?;
+        (self.control, self.skipped, self.commands_end) = (control, skipped, commands_end);
         if mark.generation == Generation::ZERO {
             // The snapshot begins a new cluster, whose members announce their own labels.
             self.control.labels.clear();
@@ -464,6 +479,27 @@ impl AnyApplier {
         self.generation = mark.generation;
         self.membership = mark.membership;
         Ok(())
+    }
+}
+
+/// The decoded extension of a [`SnapshotHeader`].
+struct Extension {
+    control: ControlState,
+    skipped: Skipped,
+    commands_end: ChangePosition,
+}
+
+impl Extension {
+    /// Decodes the extension of the snapshot of entry `index`.
+    fn decode(header: &SnapshotHeader, index: Index) -> Result<Self, Failure> {
+        let (mut control, mut skipped) = (ControlState::default(), Skipped::after(index));
+        let mut from = header.extension.clone();
+        if !from.is_empty() {
+            let cut_short = |_| Failure("the header of the snapshot is cut short".to_owned());
+            (control, skipped) = (ControlState::decode(&mut from).map_err(cut_short)?, Skipped::default());
+            skipped.extend_from(&mut from).map_err(cut_short)?;
+        }
+        Ok(Self { control, skipped, commands_end: get_commands_end(&mut from, index) })
     }
 }
 

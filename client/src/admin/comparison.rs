@@ -1,0 +1,68 @@
+//! The admin client's side of a comparison of replicas.
+
+use bytes::Bytes;
+use consensus_api::Error;
+use futures::future::join_all;
+use tokio::time::timeout;
+
+use crate::admin::streaming::{CLOSED, Frame, StreamingCall};
+use crate::admin::{AdminClient, READ_TIMEOUT, invalid};
+use crate::client::remote::Remote;
+use crate::protocol::admin_call::AdminCall;
+use crate::protocol::digest::ReplicaDigest;
+use crate::protocol::message::Reply;
+use crate::protocol::wire::{self, NONCE_BYTES};
+
+impl AdminClient {
+    /// Returns the address and the digest of each member's state, in the order of the configured addresses. All digests describe the same
+    /// log position, so replicas with different digests have diverged. The cluster keeps serving, and each member reads its whole state.
+    ///
+    /// A state in memory is described by its [`digest`](consensus_api::StateMachine::digest), or else by its
+    /// [canonical snapshot](consensus_api::Snapshot::write_canonical). A state on disk needs
+    /// [`digest_view`](node::DiskStateMachine::digest_view).
+    ///
+    /// # Errors
+    /// The errors of [`noop_write`](Self::noop_write), which marks the position.
+    pub async fn digests(&self) -> Result<Vec<(&str, Result<ReplicaDigest, Error>)>, Error> {
+        let marker = wire::nonce().map_err(|error| Error::Refused { reason: error.to_string() })?;
+        let calls =
+            join_all(self.members.iter().map(|(address, remote)| prepare(address, remote, marker))).await;
+        if calls.iter().any(Result::is_ok) {
+            // A repetition does no harm, because every member uses the first entry with the marker.
+            let mark = || self.noop_write(Bytes::copy_from_slice(&marker));
+            match mark().await {
+                Err(error) if error.may_have_happened() => mark().await?,
+                marked => marked?,
+            }
+        }
+        let digests = join_all(calls.into_iter().map(async |call| receive(call?).await)).await;
+        Ok(self.members.iter().map(|(address, _)| address.as_str()).zip(digests).collect())
+    }
+}
+
+/// Returns once the member expects `marker`.
+async fn prepare<'a>(
+    address: &'a str,
+    remote: &Remote,
+    marker: [u8; NONCE_BYTES],
+) -> Result<StreamingCall<'a>, Error> {
+    let mut call = StreamingCall::begin(address, remote, AdminCall::Digest { marker }).await?;
+    match timeout(READ_TIMEOUT, call.next()).await {
+        Ok(Ok(Frame::Chunk(_))) => Ok(call),
+        Ok(Ok(Frame::Reply((_, Err(error))))) => Err(error),
+        Ok(Ok(Frame::Reply(_)) | Err(CLOSED)) => Err(Error::unreachable(
+            address,
+            "it closed the connection; a member before version 0.1.3 cannot be compared",
+        )),
+        Ok(Err(_)) | Err(_) => Err(Error::Lagging { waited: READ_TIMEOUT }),
+    }
+}
+
+async fn receive(mut call: StreamingCall<'_>) -> Result<ReplicaDigest, Error> {
+    match call.next().await {
+        Ok(Frame::Reply((_, Ok(Reply::Query(response))))) => ReplicaDigest::decode(response).map_err(invalid),
+        Ok(Frame::Reply((_, Err(error)))) => Err(error),
+        Ok(_) => Err(Error::unreachable(call.address, "its response is invalid")),
+        Err(problem) => Err(Error::unreachable(call.address, &format!("it {problem}"))),
+    }
+}

@@ -1,0 +1,75 @@
+//! [`StreamingCall`]: an admin call that may take long, such as a backup.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+use consensus_api::Error;
+use credentials::{Reader, Writer};
+use tokio::time::timeout;
+
+use crate::client::remote::Remote;
+use crate::protocol::admin_call::AdminCall;
+use crate::protocol::stream::{read_frame, write_flushed};
+use crate::protocol::wire::{self, CHUNK_BYTES_MAX, Call, CallResult, OVERHEAD_BYTES};
+
+/// Request number on a dedicated connection, which carries only a single request.
+pub(super) const NUMBER: u64 = 1;
+/// Maximum size in bytes of a member's reply, which holds at most an error message.
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
+/// Time without any frame after which a member counts as hung.
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const TIMED_OUT: &str = "has sent nothing for 30 s";
+pub(super) const CLOSED: &str = "closed the connection";
+
+/// A call with its own connection, on which the member sends chunks and heartbeats before its reply.
+pub(super) struct StreamingCall<'a> {
+    pub(super) address: &'a str,
+    pub(super) reader: Reader,
+    pub(super) writer: Writer,
+}
+
+/// A frame that a member sends during a [`StreamingCall`].
+pub(super) enum Frame {
+    Chunk(Bytes),
+    Reply(CallResult),
+}
+
+impl<'a> StreamingCall<'a> {
+    /// Connects and sends `call`.
+    pub(super) async fn begin(address: &'a str, remote: &Remote, call: AdminCall) -> Result<Self, Error> {
+        let (reader, writer) = remote.dial().await?.into_split();
+        let mut connection = Self { address, reader, writer };
+        let sent = connection.send(&wire::encode_call(NUMBER, &Call::Admin(call))).await;
+        sent.map_err(|error| Error::unreachable(address, &error.to_string()))?;
+        Ok(connection)
+    }
+
+    pub(super) async fn send(&mut self, frame: &[u8]) -> io::Result<()> {
+        write_flushed(&mut self.writer, frame).await
+    }
+
+    pub(super) async fn next(&mut self) -> Result<Frame, &'static str> {
+        next(&mut self.reader).await
+    }
+}
+
+/// Returns the next non-empty chunk or the reply. The error is `CLOSED` or `TIMED_OUT`.
+pub(super) async fn next(reader: &mut Reader) -> Result<Frame, &'static str> {
+    loop {
+        match timeout(IDLE_TIMEOUT, read(reader)).await {
+            Ok(Some(Frame::Chunk(chunk))) if chunk.is_empty() => {}
+            Ok(sent) => return sent.ok_or(CLOSED),
+            Err(_) => return Err(TIMED_OUT),
+        }
+    }
+}
+
+/// Reads and decodes a frame. Returns `None` if the connection broke or the frame is invalid.
+async fn read(reader: &mut Reader) -> Option<Frame> {
+    let contents = read_frame(reader, RESPONSE_BYTES_MAX.max(CHUNK_BYTES_MAX) + OVERHEAD_BYTES).await.ok()?;
+    match wire::decode_chunk(&contents) {
+        Some(chunk) => Some(Frame::Chunk(chunk)),
+        None => wire::decode_reply(contents).ok().map(|(_, call_result, _)| Frame::Reply(call_result)),
+    }
+}

@@ -1,0 +1,89 @@
+//! The applier's part in a comparison of replicas: a view of the state at the same log position on every member.
+//!
+//! The operator gives each member a random marker, and then proposes the marker as the padding of a no-op write. A member takes its view
+//! after the entry with that write. A member that expects no marker, for example in a replay, does no work.
+
+use std::sync::Weak;
+
+use consensus_api::database::DigestFn;
+use consensus_api::{Entry, EntryKind, Failure, Index, SessionOp, Snapshot};
+
+use crate::applier::{AnyApplier, catch_panic};
+use crate::control_entry::NOOP_SESSION;
+use crate::origin::initial_state::Digesting;
+
+/// The random bytes that mark the log position of a comparison.
+pub type Marker = [u8; 16];
+
+/// Receives the index of the marked entry, and the function that computes the digest of the state after that entry.
+pub type OnView = dyn Fn(Result<(Index, DigestFn), Failure>) + Send + Sync;
+
+/// A comparison whose marker is not applied yet.
+#[derive(Debug)]
+pub(super) struct Comparison {
+    marker: Marker,
+    on_view: Weak<OnView>,
+}
+
+impl Comparison {
+    fn finish(self, view: impl FnOnce() -> Result<(Index, DigestFn), Failure>) {
+        if let Some(on_view) = self.on_view.upgrade() {
+            on_view(view());
+        }
+    }
+}
+
+impl AnyApplier {
+    /// Calls `on_view` after the entry with `marker`, unless the caller has dropped `on_view` by then.
+    pub fn expect_marker(&mut self, marker: Marker, on_view: Weak<OnView>) {
+        self.comparisons.push(Comparison { marker, on_view });
+    }
+
+    pub(super) fn expected_markers(&self) -> Vec<Marker> {
+        self.comparisons.iter().map(|comparison| comparison.marker).collect()
+    }
+
+    /// Takes the views for the markers in `entry`, which is the last applied entry.
+    pub(super) fn take_views(&mut self, entry: &Entry) {
+        if self.comparisons.is_empty() {
+            return;
+        }
+        let is_over = |it: &mut Comparison| it.on_view.strong_count() == 0 || has_marker(entry, &it.marker);
+        for comparison in self.comparisons.extract_if(.., is_over).collect::<Vec<_>>() {
+            comparison.finish(|| Ok((entry.index, catch_panic(|| self.digest_view())?)));
+        }
+    }
+
+    /// Fails the comparisons, because a snapshot may have replaced the entries with their markers.
+    pub(super) fn abandon_comparisons(&mut self) {
+        let cause = "the member has installed a snapshot meanwhile; compare again";
+        self.comparisons
+            .drain(..)
+            .for_each(|comparison| comparison.finish(|| Err(Failure(cause.to_owned()))));
+    }
+
+    /// A state machine with its own digest may have snapshots that differ between equal replicas, so its digest has precedence.
+    fn digest_view(&self) -> Result<DigestFn, Failure> {
+        if let Some(database) = self.database() {
+            return database.digest_view();
+        }
+        if let Some(digest) = self.machine.digest() {
+            return Ok(Box::new(move || Ok(digest.into())));
+        }
+        let snapshot = self.machine.snapshot_at(self.version.machine);
+        Ok(Box::new(move || {
+            let mut digest = Digesting::new(());
+            snapshot.write_canonical(&mut digest)?;
+            Ok(u128::from_be_bytes(digest.finish()))
+        }))
+    }
+}
+
+/// Returns whether `entry` has the no-op write with `marker`.
+pub(super) fn has_marker(entry: &Entry, marker: &Marker) -> bool {
+    entry.kind == EntryKind::Sessions
+        && entry.commands().flatten().any(|mut command| {
+            matches!(SessionOp::decode(&mut command), Ok(SessionOp::Close { session: NOOP_SESSION }))
+                && *command == *marker
+        })
+}
