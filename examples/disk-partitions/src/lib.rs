@@ -6,7 +6,7 @@
 //!
 //! | trait | what `Texts` provides |
 //! |---|---|
-//! | [`DiskStateMachine`] | transactions without a sync, the flush, and a copy of the database for a new replica |
+//! | [`DiskStateMachine`] | transactions without a sync, the flush, a copy of the database for a new replica, and a view for `quorate compare` |
 //! | [`DiskQueryable`] | reads, which run concurrently with the transactions |
 //! | [`DiskPartition`] | the keys of each request, and the commands that copy and delete a range |
 //!
@@ -17,7 +17,7 @@
 
 use std::path::Path;
 
-use quorate::disk::{ApplyBatch, DiskError, DiskQueryable, DiskStateMachine, Export};
+use quorate::disk::{ApplyBatch, DigestView, DiskError, DiskQueryable, DiskStateMachine, Export};
 use quorate_partitions::{DiskPartition, Key, KeyRange, Page};
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, Table, TableDefinition};
 use serde::{Deserialize, Serialize};
@@ -177,6 +177,15 @@ impl DiskStateMachine for Texts {
             }
             drop(texts);
             Ok(transaction.commit()?)
+        }))
+    }
+
+    fn digest_view(&self) -> Result<DigestView, DiskError> {
+        let view = self.0.begin_read()?.open_table(TEXTS)?;
+        Ok(DigestView::new(move |digest| {
+            view.iter()?.try_for_each(|row| {
+                Ok(row.map(|(key, text)| digest.add([key.value(), text.value().as_bytes()]))?)
+            })
         }))
     }
 }

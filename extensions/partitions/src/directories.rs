@@ -24,7 +24,7 @@ use crate::handle::Partitions;
 use crate::image::Spool;
 use crate::key::KeyRange;
 use crate::shard::database;
-use crate::shard::factory::{Disk, EncodedPage, Factory};
+use crate::shard::factory::{Disk, EncodedPage, Factory, PageError};
 use crate::shard::request::encode_with_header;
 
 const GROUP: &str = "group-";
@@ -152,7 +152,7 @@ impl<D: DiskPartition> Disk<OnDisk<D>> for Directories<D> {
         state: &OnDisk<D>,
         range: &KeyRange,
         bytes_max: usize,
-    ) -> Result<Option<EncodedPage>, Failure> {
+    ) -> Result<Option<EncodedPage>, PageError> {
         page_of(&**state, range, bytes_max)
     }
 
@@ -170,7 +170,7 @@ impl<D: DiskPartition> Disk<OnDisk<D>> for Directories<D> {
         let (mut rest, mut version) = (Some(range), 0);
         let pages = iter::from_fn(|| {
             let range = rest.take()?;
-            let page = page_of(&copy, &range, bytes_max).transpose()?;
+            let page = page_of(&copy, &range, bytes_max).map_err(Failure::from).transpose()?;
             Some(page.map(|page| {
                 rest = page.next.map(|start| KeyRange { start, end: range.end });
                 version = page.version.max(version);
@@ -188,17 +188,21 @@ fn page_of<D: DiskPartition>(
     database: &D,
     range: &KeyRange,
     bytes_max: usize,
-) -> Result<Option<EncodedPage>, Failure> {
+) -> Result<Option<EncodedPage>, PageError> {
     let Some(Page { command, next }) = database.copy_range(range, bytes_max).map_err(failure)? else {
         return Ok(None);
     };
     if let Some(next) = next.as_ref().filter(|next| range.cut(next).is_none()) {
         return Err(Failure(format!(
             "`copy_range` returned the next key {next} for {range}; it must be in that range, after the keys of the page"
-        )));
+        ))
+        .into());
     }
-    let bytes =
-        encode_with_header(&[], &command).map_err(|error| Failure(format!("a page is invalid: {error}")))?;
+    let unencodable = |error| {
+        let cause = format!("the page from key {} on cannot be encoded: {error}", range.start);
+        PageError::Unencodable(Failure(cause))
+    };
+    let bytes = encode_with_header(&[], &command).map_err(unencodable)?;
     Ok(Some(EncodedPage { command: bytes, version: D::version_needed(&command), next }))
 }
 

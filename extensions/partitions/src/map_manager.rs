@@ -75,8 +75,8 @@ impl MapManager {
 
     /// Returns the generations above 0 that have a log on this host, in ascending order.
     fn later_generations(&self) -> Vec<u32> {
-        let generations = self.host.groups().into_iter().filter_map(|group| group.0.checked_sub(LOG_BASE));
-        generations.filter(|generation| (1..=Map::GENERATIONS_MAX).contains(generation)).collect()
+        let logs = self.host.groups().into_iter().filter(|group| is_log_of_recovered_map(*group));
+        logs.map(|group| group.0 - LOG_BASE).collect()
     }
 
     /// Starts the replica of `generation`. With `first_map`, this host bootstraps that generation alone.
@@ -141,7 +141,7 @@ impl MapManager {
         }
     }
 
-    /// Replaces the replica by a replica of the newest generation. The old log stays until the new log has the map.
+    /// Replaces the replica by a replica of the newest generation. The old log stays until the next recovery is complete.
     async fn replace(&mut self, context: &HostContext, needed: Replacement) -> Result<(), String> {
         let known = self.latest.get().generation().max(self.generation);
         let first_map = context.take_first_map().filter(|map| map.generation() > known);
@@ -210,7 +210,8 @@ impl MapManager {
         }
         context.rpc.set_recorded_incarnation(Incarnation(entry.0));
         context.set_synced(self.generation);
-        for old in self.later_generations().into_iter().filter(|old| *old < self.generation) {
+        // The log that was replaced last stays, so that an operator can examine a recovery that was a mistake.
+        for old in self.later_generations().into_iter().filter(|old| *old < self.generation).rev().skip(1) {
             // The next start repeats a removal that fails.
             let _ = self.host.remove(log_of(old)).await;
         }
@@ -229,6 +230,12 @@ async fn take_snapshots(context: &HostContext, replica: &Node<MapMachine>) -> Re
         let _ = replica.take_snapshot().await;
         sleep(&*context.clock, context.config.probe_timeout).await;
     }
+}
+
+/// Returns true if `group` names the log of a recovered map. Hosts serve the newest of these logs as group 0.
+#[doc(hidden)]
+pub const fn is_log_of_recovered_map(group: GroupId) -> bool {
+    group.0 > LOG_BASE && group.0 - LOG_BASE <= Map::GENERATIONS_MAX
 }
 
 const fn log_of(generation: u32) -> GroupId {

@@ -2,6 +2,7 @@
 
 use consensus_api::{LogTime, Queryable};
 
+use crate::impediment::Impediment;
 use crate::key::Key;
 
 /// The state machine of a partition. Each partition has its own instance, which holds the keys of that partition.
@@ -40,6 +41,12 @@ pub trait Partition: Queryable + Sized {
     /// shows the number. The leader calls this method once per report, between commands, so it must be cheap. The default is 0.
     fn stuck_locks(&self, _now: LogTime) -> u64 {
         0
+    }
+
+    /// Returns the reasons why the state machine refuses requests at `now`. Called like [`stuck_locks`](Self::stuck_locks).
+    #[doc(hidden)]
+    fn impediments(&self, _now: LogTime) -> Vec<Impediment> {
+        Vec::new()
     }
 
     /// Removes and returns the state of the keys at or above `at`, with a copy of any state that both halves need. The result is sent to

@@ -21,7 +21,7 @@ use crate::mutation::mutated;
 use crate::planner::procedures::{ChooseSplitKey, TakeLeadership};
 use crate::reconciler::readmission::LostLogs;
 use crate::recovery::procedures::{BootstrapMap, CopyKeys, DescribeReplicas, FindResponding};
-use crate::report::sample::Sample;
+use crate::report::sample::{Sample, SampleWithImpediments};
 use crate::router::Router;
 use crate::rpc::Response;
 use crate::rpc::dedup::{Admission, DedupTable};
@@ -136,6 +136,7 @@ impl Server {
             CopyKeys::ID => self.start::<CopyKeys>(call, body),
             LostLogs::ID => self.start::<LostLogs>(call, body),
             Sample::ID => self.start::<Sample>(call, body),
+            SampleWithImpediments::ID => self.start::<SampleWithImpediments>(call, body),
             TakeLeadership::ID => self.start::<TakeLeadership>(call, body),
             ChooseSplitKey::ID => self.start::<ChooseSplitKey>(call, body),
             BeginExport::ID => self.start::<BeginExport>(call, body),

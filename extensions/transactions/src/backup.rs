@@ -1,14 +1,15 @@
 //! Backup and restore of a [`Table`]. A backup holds the value of every key at one timestamp, and no history, locks or outcomes.
 
 use bytes::Bytes;
-use quorate_partitions::backup::{Error, Header, Record, Records, Restored, Summary, Writer};
+use quorate_partitions::backup::{Error, Header, Record, Records, RestoreTarget, Restored, Summary, Writer};
 use quorate_partitions::{Key, KeyRange, Map, PartitionsAdmin, Span};
 use tokio::io::{AsyncRead, AsyncSeek, AsyncWrite};
 
 use crate::mutation::mutated;
+use crate::protocol::HoldScope;
 use crate::table::Table;
 use crate::time::HybridTime;
-use crate::{BulkLoad, Entry, Scan};
+use crate::{Entry, HistoryHold, Scan};
 
 /// Maximum number of attempts for a page or a batch. Each attempt takes up to `request_deadline`.
 const ATTEMPTS_MAX: usize = 6;
@@ -83,7 +84,8 @@ impl Table {
         to: impl AsyncWrite + Unpin,
     ) -> Result<Summary, Error> {
         let (header, _) = admin.begin_backup().await?;
-        let hold = self.hold(KeyRange::all()).await.map_err(Error::failed)?;
+        let scope = HoldScope { range: KeyRange::all(), is_backup: true };
+        let hold = HistoryHold::acquire(self.coordinator(), scope).await.map_err(Error::failed)?;
         let header = Header {
             timestamp: Some(hold.timestamp().wall().0 << u16::BITS | u64::from(hold.timestamp().counter())),
             ..header
@@ -104,19 +106,7 @@ impl Table {
         summary: &Summary,
         backup: impl AsyncRead + AsyncSeek + Unpin,
     ) -> Result<Restored, Error> {
-        admin.check_may_restore(summary).await?;
-        let (load, timestamp) = (self.bulk_load(summary.id()), timestamp_of(summary)?);
-        let records = Records::open(summary, backup).await?;
-        retry(|| load.begin(timestamp)).await.map_err(refusal)?;
-        let (coordinator, id) = (self.coordinator(), summary.id());
-        if retry(|| coordinator.is_load_finished(id)).await.map_err(Error::incomplete)? {
-            return Ok(Restored::Earlier);
-        }
-        admin.split_like(summary).await.map_err(Error::incomplete)?;
-        let keys = load_rows(&load, records).await.map_err(Error::incomplete)?;
-        // After a failed attempt, this caller no longer knows that the partitions have all its entries.
-        coordinator.finish_load_with(id, keys).await.map_err(Error::incomplete)?;
-        Ok(Restored::Now)
+        admin.restore_onto(&TableRestore { table: self, summary }, summary, backup).await
     }
 
     fn admin(&self) -> Result<PartitionsAdmin, Error> {
@@ -171,6 +161,51 @@ impl Table {
     }
 }
 
+/// The steps of a restore for a table: a bulk load with the ID of the backup.
+struct TableRestore<'a> {
+    table: &'a Table,
+    summary: &'a Summary,
+}
+
+impl RestoreTarget for TableRestore<'_> {
+    /// The number of keys.
+    type Loaded = u64;
+
+    async fn stop(&self) -> Result<Restored, Error> {
+        let (id, timestamp) = (self.summary.id(), timestamp_of(self.summary)?);
+        let load = self.table.bulk_load(id);
+        retry(|| load.begin(timestamp)).await.map_err(refusal)?;
+        let is_finished = retry(|| self.table.coordinator().is_load_finished(id)).await;
+        Ok(if is_finished.map_err(Error::incomplete)? { Restored::Earlier } else { Restored::Now })
+    }
+
+    async fn load(&self, mut records: Records<'_, impl AsyncRead + AsyncSeek + Unpin>) -> Result<u64, Error> {
+        let load = self.table.bulk_load(self.summary.id());
+        let (mut batch, mut bytes, mut count, mut is_last) = (Vec::new(), 0, 0, false);
+        while !is_last {
+            match records.next().await? {
+                Some(Record::Rows(rows)) => {
+                    bytes +=
+                        rows.iter().map(|(key, value)| ROW_BYTES + key.0.len() + value.len()).sum::<usize>();
+                    count += rows.len() as u64;
+                    batch.extend(rows);
+                }
+                record => is_last = record.is_none(),
+            }
+            if bytes >= BATCH_BYTES || is_last {
+                retry(|| load.write(batch.clone())).await.map_err(Error::failed)?;
+                (batch, bytes) = (Vec::new(), 0);
+            }
+        }
+        Ok(count)
+    }
+
+    /// Makes a single attempt. After a failed attempt, this caller no longer knows that the partitions have all its entries.
+    async fn serve(&self, keys: u64) -> Result<(), Error> {
+        self.table.coordinator().finish_load_with(self.summary.id(), keys).await.map_err(Error::failed)
+    }
+}
+
 /// Converts the error of a step that changes nothing if it is refused.
 fn refusal(error: crate::Error) -> Error {
     match error {
@@ -195,29 +230,6 @@ async fn retry<T, F: Future<Output = Result<T, crate::Error>>>(
         }
     }
     step().await
-}
-
-/// Writes all rows in batches, and returns their number. Fails if the backup has changed since its verification.
-async fn load_rows(
-    load: &BulkLoad,
-    mut records: Records<'_, impl AsyncRead + AsyncSeek + Unpin>,
-) -> Result<u64, Error> {
-    let (mut batch, mut bytes, mut count, mut is_last) = (Vec::new(), 0, 0, false);
-    while !is_last {
-        match records.next().await? {
-            Some(Record::Rows(rows)) => {
-                bytes += rows.iter().map(|(key, value)| ROW_BYTES + key.0.len() + value.len()).sum::<usize>();
-                count += rows.len() as u64;
-                batch.extend(rows);
-            }
-            record => is_last = record.is_none(),
-        }
-        if bytes >= BATCH_BYTES || is_last {
-            retry(|| load.write(batch.clone())).await.map_err(Error::failed)?;
-            (batch, bytes) = (Vec::new(), 0);
-        }
-    }
-    Ok(count)
 }
 
 /// Returns the timestamp at which a table's backup is consistent.

@@ -9,15 +9,17 @@ use tokio::task::JoinHandle;
 
 use crate::coordinator::Coordinator;
 use crate::error::Error;
+use crate::protocol::HoldScope;
 use crate::scan::Scan;
 use crate::time::HybridTime;
 
 /// A lease that keeps a key range readable at one timestamp, beyond the limits of the history. Create it with
 /// [`Table::hold`](crate::Table::hold).
 ///
-/// The partitions keep only the versions that are visible at that timestamp, so a hold costs at most 1 more version of each key. A
+/// The partitions keep only the versions that are visible at that timestamp, so a hold costs at most 1 more version of each key in its range. A
 /// background task renews the lease, and releases it when the hold is dropped. If the process dies, the lease expires after 6 times
-/// [`request_deadline`](crate::TableConfig::request_deadline). A scan that has lost its hold fails with [`Error::Collected`].
+/// [`request_deadline`](crate::TableConfig::request_deadline). A hold also ends if its versions would make a host exceed
+/// [`host_data_bytes_max`](crate::TableConfig::host_data_bytes_max). A scan that has lost its hold fails with [`Error::Collected`].
 pub struct HistoryHold {
     coordinator: Arc<Coordinator>,
     timestamp: HybridTime,
@@ -28,20 +30,20 @@ pub struct HistoryHold {
 }
 
 impl HistoryHold {
-    /// Holds `range` at a current timestamp.
-    pub(crate) async fn acquire(coordinator: &Arc<Coordinator>, range: KeyRange) -> Result<Self, Error> {
-        let deadline = coordinator.deadline();
+    /// Holds the range of `scope` at a current timestamp.
+    pub(crate) async fn acquire(coordinator: &Arc<Coordinator>, scope: HoldScope) -> Result<Self, Error> {
+        let (deadline, range) = (coordinator.deadline(), &scope.range);
         let try_acquire = || async {
-            let (timestamp, id) = (coordinator.timestamp_of(&range, deadline).await?, coordinator.roll());
+            let (timestamp, id) = (coordinator.timestamp_of(range, deadline).await?, coordinator.roll());
             let (keep, dropped) = oneshot::channel();
             let task = coordinator.runtime().spawn(coordinator.clone().keep_hold(
                 id,
                 timestamp,
-                range.clone(),
+                scope.clone(),
                 dropped,
             ));
             let hold = Self { coordinator: coordinator.clone(), timestamp, range: range.clone(), keep, task };
-            match coordinator.renew_hold(id, timestamp, &range, deadline).await {
+            match coordinator.renew_hold(id, timestamp, &scope, deadline).await {
                 // A partition collected the timestamp before the hold arrived. The retry chooses a newer timestamp.
                 Err(Error::Collected { .. }) => {
                     hold.release().await;

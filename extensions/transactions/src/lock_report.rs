@@ -3,11 +3,13 @@
 use std::fmt;
 use std::time::Duration;
 
+use quorate_partitions::backup::Utc;
 use quorate_partitions::{Key, Span};
 use serde::{Deserialize, Serialize};
 
 use crate::name::{Attempt, TransactionName};
 use crate::protocol::HeldKey;
+use crate::time::HybridTime;
 
 /// The locks of one transaction in one partition.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -118,6 +120,10 @@ pub struct LockPlan {
     pub stale: Vec<Span>,
     /// The partitions of which no replica has responded. Their locks are missing.
     pub unreachable: Vec<Span>,
+    /// The lowest last timestamp of the surviving replicas of the `stale` partitions. A later transaction may lose some of its writes when
+    /// these partitions are rebuilt. `None` if no partition is stale, or if a survivor has not reported its timestamp.
+    #[serde(default)]
+    pub complete_until: Option<HybridTime>,
 }
 
 impl fmt::Display for LockPlan {
@@ -141,6 +147,13 @@ impl fmt::Display for LockPlan {
                 f,
                 "ANY transaction that a rebuilt partition has missed loses its writes there, and keeps those in other partitions; the \
                  numbers below count only the transactions that still hold locks"
+            )?;
+        }
+        if let Some(timestamp) = self.complete_until.filter(|_| self.unreachable.is_empty()) {
+            writeln!(
+                f,
+                "the survivors may lack any transaction after timestamp {timestamp} ({})",
+                Utc(timestamp.wall())
             )?;
         }
         if self.is_truncated {

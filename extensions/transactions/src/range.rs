@@ -34,6 +34,12 @@ impl RangePart {
     }
 }
 
+/// Returns true if `outer` has all keys of `inner`.
+pub(crate) fn covers(outer: &KeyRange, inner: &KeyRange) -> bool {
+    let has_end = |end: &Key| inner.end.as_ref().is_some_and(|inner_end| inner_end <= end);
+    outer.start <= inner.start && outer.end.as_ref().is_none_or(has_end)
+}
+
 /// Returns the lowest key above `key`.
 pub(crate) fn successor(key: &[u8]) -> Bytes {
     [key, &[0]].concat().into()

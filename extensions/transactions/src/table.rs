@@ -18,7 +18,9 @@ use crate::hold::HistoryHold;
 use crate::lock_report::{LockList, LockPlan};
 use crate::mutation::mutated;
 use crate::name::TransactionName;
+use crate::protocol::HoldScope;
 use crate::protocol::{Commit, TabletStatus};
+use crate::range::shorten_bounds;
 use crate::route::{Route, Router};
 use crate::scan::Scan;
 use crate::tablet::Tablet;
@@ -74,7 +76,7 @@ impl Table {
         Ok(Self { coordinator, _tasks: Arc::new(tasks) })
     }
 
-    pub(crate) fn coordinator(&self) -> &Coordinator {
+    pub(crate) const fn coordinator(&self) -> &Arc<Coordinator> {
         &self.coordinator
     }
 
@@ -181,7 +183,8 @@ impl Table {
     /// # Errors
     /// As [`scan`](Self::scan); [`Error::Refused`] if a partition already has 16 holds, or a host runs an older version.
     pub async fn hold(&self, range: KeyRange) -> Result<HistoryHold, Error> {
-        HistoryHold::acquire(&self.coordinator, range).await
+        HistoryHold::acquire(&self.coordinator, HoldScope { range: shorten_bounds(range), is_backup: false })
+            .await
     }
 
     /// Returns the handle of the bulk load `id`. The ID must identify the loaded data, because a partition that has finished a load

@@ -88,7 +88,10 @@ impl PartitionsAdmin {
 
     /// Returns the state of all hosts and partitions. See [`Partitions::report`].
     pub async fn report(&self) -> Result<Report, Error> {
-        self.call(AdminRequest::Report).await
+        match self.call(AdminRequest::ReportWithImpediments).await {
+            Err(Error::Refused { .. }) => self.call(AdminRequest::Report).await,
+            parts => parts.map(Report::from_parts),
+        }
     }
 
     /// Returns true if a service at the addresses has partitions. Every permission allows this call, and the call needs no leader.

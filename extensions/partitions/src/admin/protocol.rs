@@ -53,6 +53,8 @@ pub(crate) enum AdminRequest {
     },
     PlanRecovery(Vec<NodeId>),
     Recover(RecoveryPlan),
+    /// Returns a report, and the impediments of each partition. Hosts of release 0.1.2 refuse this request.
+    ReportWithImpediments,
 }
 
 /// A step of restoring a plain partition. The steps with a span return true if the restore has opened the partition.
@@ -86,7 +88,7 @@ impl ExtensionRequest for AdminRequest {
 impl AdminRequest {
     pub(super) const fn permission(&self) -> Permission {
         match self {
-            Self::Report | Self::CurrentMap | Self::Plan => Permission::Read,
+            Self::Report | Self::ReportWithImpediments | Self::CurrentMap | Self::Plan => Permission::Read,
             _ => Permission::Administer,
         }
     }
@@ -96,6 +98,7 @@ impl AdminRequest {
         matches!(
             self,
             Self::Report
+                | Self::ReportWithImpediments
                 | Self::CurrentMap
                 | Self::Plan
                 | Self::Describe

@@ -10,6 +10,7 @@ use crate::export;
 use crate::handle::AnyPartitions;
 use crate::import::{self, ImportStage};
 use crate::map::plan::Move;
+use crate::report::Report;
 use crate::router::Router;
 use crate::shard::request::encode_with_header;
 
@@ -40,6 +41,9 @@ pub(super) async fn execute(partitions: &AnyPartitions, request: AdminRequest) -
     let router = partitions.router();
     match request {
         AdminRequest::Report => encode(partitions.report().await),
+        AdminRequest::ReportWithImpediments => {
+            encode(partitions.report().await.map(Report::with_impediments_apart))
+        }
         AdminRequest::CurrentMap => encode(partitions.current_map().await.map(|map| (*map).clone())),
         AdminRequest::Plan => encode(partitions.plan().await),
         AdminRequest::Describe => encode(Ok(Description {

@@ -1,11 +1,7 @@
-//! [`ImageRestore`]: restores the images of plain partitions.
-//!
-//! 1. *Fence* every partition: it must be empty, and then serves nothing. Split the ranges at the backup's boundaries.
-//! 2. Load the images.
-//! 3. *Open* the first partition, and then the others.
+//! [`ImageRestore`]: the steps of a restore for the images of plain partitions. A partition is stopped by a *fence*.
 //!
 //! Opening the first partition is the commit point. Until then no partition serves restored data, and the restore can be aborted. From then
-//! on all data is loaded, and a repetition only opens the remaining partitions. Every step is idempotent.
+//! on all data is loaded, and a repetition only opens the remaining partitions.
 
 use consensus_api::Payload;
 use tokio::io::{AsyncRead, AsyncSeek};
@@ -13,7 +9,7 @@ use tokio::io::{AsyncRead, AsyncSeek};
 use crate::admin::PartitionsAdmin;
 use crate::admin::protocol::{AdminRequest, ImportStep};
 use crate::backup::format::Record;
-use crate::backup::restore::{Records, for_each};
+use crate::backup::restore::{Records, RestoreTarget, for_each};
 use crate::backup::{Error, Restored, Summary};
 use crate::mutation::mutated;
 use crate::span::Span;
@@ -36,23 +32,6 @@ impl<'a> ImageRestore<'a> {
         Ok(Self { admin, summary })
     }
 
-    pub(super) async fn run(&self, backup: impl AsyncRead + AsyncSeek + Unpin) -> Result<Restored, Error> {
-        let (records, spans) = (Records::open(self.summary, backup).await?, self.admin.spans().await?);
-        let was_loaded = self.fence_first(&spans, ImportStep::Begin).await.map_err(refusal)?;
-        if !was_loaded {
-            if let Err(error) = self.prepare(&spans).await {
-                let is_undone = !error.may_have_happened() && self.abort().await.is_ok();
-                return Err(if is_undone { error } else { Error::incomplete(error) });
-            }
-            self.load(records).await.map_err(Error::incomplete)?;
-            if !self.fence_first(&self.summary.spans, ImportStep::Open).await.map_err(Error::incomplete)? {
-                return Err(Error::incomplete("another caller has aborted the restore"));
-            }
-        }
-        self.fence_all(ImportStep::Open).await.map_err(Error::incomplete)?;
-        Ok(if was_loaded { Restored::Earlier } else { Restored::Now })
-    }
-
     pub(super) async fn abort(&self) -> Result<(), Error> {
         if self.fence_first(&self.admin.spans().await?, ImportStep::Abort).await.map_err(Error::incomplete)? {
             return Err(Error::failed(
@@ -62,17 +41,53 @@ impl<'a> ImageRestore<'a> {
         self.fence_all(ImportStep::Abort).await.map_err(Error::incomplete)
     }
 
-    /// Fences all partitions, with the backup's boundaries.
-    async fn prepare(&self, spans: &[Span]) -> Result<(), Error> {
-        self.fence_all(ImportStep::Begin).await.map_err(refusal)?;
-        check_layout(&self.summary.spans, spans)?;
-        if self.summary.spans != spans {
-            // The fences have shown that the cluster is empty. A fenced partition does not split.
-            self.abort().await?;
-            self.admin.split_like(self.summary).await?;
-            self.fence_all(ImportStep::Begin).await.map_err(refusal)?;
+    /// Lets the partitions serve again after a step of the preparation has been refused.
+    async fn undo(&self, error: Error) -> Error {
+        let is_undone = !error.may_have_happened() && self.abort().await.is_ok();
+        if is_undone { error } else { Error::incomplete(error) }
+    }
+
+    async fn fence_first(&self, spans: &[Span], step: FenceStep) -> Result<bool, crate::Error> {
+        let first =
+            spans.first().ok_or_else(|| crate::Error::unavailable("the map has no partitions yet"))?;
+        self.send(step(first.clone())).await
+    }
+
+    async fn fence_all(&self, step: FenceStep) -> Result<(), crate::Error> {
+        for_each(self.admin.spans().await?, |span| self.send::<bool>(step(span))).await
+    }
+
+    async fn send<T: Payload>(&self, step: ImportStep) -> Result<T, crate::Error> {
+        self.admin.call(AdminRequest::Import { id: self.summary.id(), step }).await
+    }
+}
+
+impl RestoreTarget for ImageRestore<'_> {
+    /// Each partition has compared its chunks with its image.
+    type Loaded = ();
+
+    async fn stop(&self) -> Result<Restored, Error> {
+        let spans = self.admin.spans().await?;
+        if self.fence_first(&spans, ImportStep::Begin).await.map_err(refusal)? {
+            self.fence_all(ImportStep::Open).await.map_err(Error::incomplete)?;
+            return Ok(Restored::Earlier);
         }
-        Ok(())
+        let fenced = self.fence_all(ImportStep::Begin).await.map_err(refusal);
+        match fenced.and_then(|()| check_layout(&self.summary.spans, &spans)) {
+            Ok(()) => Ok(Restored::Now),
+            Err(error) => Err(self.undo(error).await),
+        }
+    }
+
+    /// A fenced partition does not split, so the empty partitions serve meanwhile. After a write, the new fences are refused.
+    async fn split(&self, split: impl Future<Output = Result<(), crate::Error>>) -> Result<(), Error> {
+        let unfenced = async {
+            self.abort().await?;
+            split.await?;
+            self.fence_all(ImportStep::Begin).await.map_err(refusal)
+        };
+        let Err(error) = unfenced.await else { return Ok(()) };
+        Err(self.undo(error).await)
     }
 
     async fn load(&self, mut records: Records<'_, impl AsyncRead + AsyncSeek + Unpin>) -> Result<(), Error> {
@@ -91,18 +106,11 @@ impl<'a> ImageRestore<'a> {
         Ok(())
     }
 
-    async fn fence_first(&self, spans: &[Span], step: FenceStep) -> Result<bool, crate::Error> {
-        let first =
-            spans.first().ok_or_else(|| crate::Error::unavailable("the map has no partitions yet"))?;
-        self.send(step(first.clone())).await
-    }
-
-    async fn fence_all(&self, step: FenceStep) -> Result<(), crate::Error> {
-        for_each(self.admin.spans().await?, |span| self.send::<bool>(step(span))).await
-    }
-
-    async fn send<T: Payload>(&self, step: ImportStep) -> Result<T, crate::Error> {
-        self.admin.call(AdminRequest::Import { id: self.summary.id(), step }).await
+    async fn serve(&self, (): ()) -> Result<(), Error> {
+        if !self.fence_first(&self.summary.spans, ImportStep::Open).await? {
+            return Err(Error::failed("another caller has aborted the restore"));
+        }
+        Ok(self.fence_all(ImportStep::Open).await?)
     }
 }
 

@@ -93,7 +93,7 @@ impl PartitionsAdmin {
         summary: &Summary,
         backup: impl AsyncRead + AsyncSeek + Unpin,
     ) -> Result<Restored, Error> {
-        ImageRestore::new(self, summary).await?.run(backup).await
+        self.restore_onto(&ImageRestore::new(self, summary).await?, summary, backup).await
     }
 
     /// Drops the data of an incomplete restore of this backup, so that the partitions are empty and serve.

@@ -16,15 +16,17 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use consensus_api::LogTime;
-use node::{BackupError, Utc, byte_size};
+#[doc(hidden)]
+pub use node::Utc;
+use node::{BackupError, byte_size};
 use thiserror::Error;
 use tokio::io::AsyncRead;
 
 #[doc(hidden)]
 pub use self::format::{Header, Reader, Record, Writer};
-#[doc(hidden)]
-pub use self::restore::Records;
 pub use self::restore::Restored;
+#[doc(hidden)]
+pub use self::restore::{Records, RestoreTarget};
 use crate::span::Span;
 
 /// The description of a complete backup. Its `Display` output is meant for operators.

@@ -1,4 +1,11 @@
-//! The parts of a restore that plain partitions and tables share: the checks, the splits, and the second pass over a verified backup.
+//! The restore of plain partitions and of tables. A [`RestoreTarget`] provides the steps that depend on the kind of state.
+//!
+//! 1. *Stop* every partition: it must be empty, and then serves nothing.
+//! 2. Split the ranges at the backup's boundaries, and spread the empty partitions over the hosts.
+//! 3. *Load* the records of the verified backup.
+//! 4. *Serve*, if the partitions hold all that was loaded.
+//!
+//! Every step is idempotent, so an interrupted restore can be repeated.
 
 use std::collections::BTreeSet;
 use std::io::SeekFrom;
@@ -27,6 +34,31 @@ pub enum Restored {
     Earlier,
 }
 
+/// The steps of a restore that differ between plain partitions and tables.
+#[allow(async_fn_in_trait, reason = "the only caller is generic, so it sees whether the futures are `Send`")]
+#[allow(clippy::missing_errors_doc, reason = "each error is the error of the restore")]
+pub trait RestoreTarget {
+    /// What [`serve`](Self::serve) compares with the partitions.
+    type Loaded;
+
+    /// Stops all partitions. If an earlier restore has loaded this backup, makes all partitions serve instead.
+    async fn stop(&self) -> Result<Restored, Error>;
+
+    /// Runs `split`, and leaves all partitions stopped.
+    async fn split(&self, split: impl Future<Output = Result<(), crate::Error>>) -> Result<(), Error> {
+        split.await.map_err(Error::incomplete)
+    }
+
+    /// Writes all records to the partitions.
+    async fn load(
+        &self,
+        records: Records<'_, impl AsyncRead + AsyncSeek + Unpin>,
+    ) -> Result<Self::Loaded, Error>;
+
+    /// Makes all partitions serve. Fails if they lack anything that was loaded.
+    async fn serve(&self, loaded: Self::Loaded) -> Result<(), Error>;
+}
+
 /// The records of a verified backup, without superseded images.
 #[derive(Debug)]
 pub struct Records<'a, R> {
@@ -38,10 +70,7 @@ pub struct Records<'a, R> {
 
 impl<'a, R: AsyncRead + AsyncSeek + Unpin> Records<'a, R> {
     /// Starts to read `backup` from its beginning. `summary` is the result of its verification.
-    ///
-    /// # Errors
-    /// [`Error::File`] if the backup cannot be read.
-    pub async fn open(summary: &'a Summary, mut backup: R) -> Result<Self, Error> {
+    async fn open(summary: &'a Summary, mut backup: R) -> Result<Self, Error> {
         let unreadable = |error| BackupError::Io { bytes: 0, source: Arc::new(error) };
         backup.seek(SeekFrom::Start(0)).await.map_err(unreadable)?;
         Ok(Self { reader: Some(Reader::open(backup).await?), summary, is_superseded: false })
@@ -90,22 +119,41 @@ impl PartitionsAdmin {
         )))
     }
 
-    /// Splits the ranges at the boundaries of a backup, and spreads the partitions over all hosts. A split stays on the hosts of its
-    /// range, and these may not have room for the whole backup.
+    /// Restores a verified backup onto `target`.
     ///
     /// # Errors
-    /// The errors of [`split`](Self::split), [`plan`](Self::plan) and [`run`](Self::run).
+    /// [`Error::Incomplete`] if partitions may be stopped.
     #[doc(hidden)]
-    pub async fn split_like(&self, backup: &Summary) -> Result<(), crate::Error> {
-        self.split_at_boundaries(backup).await?;
+    pub async fn restore_onto(
+        &self,
+        target: &impl RestoreTarget,
+        summary: &Summary,
+        backup: impl AsyncRead + AsyncSeek + Unpin,
+    ) -> Result<Restored, Error> {
+        self.check_may_restore(summary).await?;
+        let records = Records::open(summary, backup).await?;
+        if target.stop().await? == Restored::Earlier {
+            return Ok(Restored::Earlier);
+        }
+        let cuts = missing_cuts(&summary.spans, &self.spans().await.map_err(Error::incomplete)?);
+        if !cuts.is_empty() {
+            target.split(self.split_at(&cuts)).await?;
+        }
+        self.spread().await.map_err(Error::incomplete)?;
+        let loaded = target.load(records).await.map_err(Error::incomplete)?;
+        target.serve(loaded).await.map_err(Error::incomplete)?;
+        Ok(Restored::Now)
+    }
+
+    /// A split stays on the hosts of its range, and these may not have room for the whole backup.
+    async fn spread(&self) -> Result<(), crate::Error> {
         let plan = self.plan().await?;
         if plan.moves().is_empty() { Ok(()) } else { self.run(&plan).await }
     }
 
-    async fn split_at_boundaries(&self, backup: &Summary) -> Result<(), crate::Error> {
-        let cuts = missing_cuts(&backup.spans, &self.spans().await?);
+    async fn split_at(&self, cuts: &[Key]) -> Result<(), crate::Error> {
         // A range has 1 split at a time, but its halves split concurrently. So the middle cut of each part comes first.
-        let mut parts: Vec<&[Key]> = vec![&cuts[..]];
+        let mut parts: Vec<&[Key]> = vec![cuts];
         loop {
             parts.retain(|part| !part.is_empty());
             if parts.is_empty() {

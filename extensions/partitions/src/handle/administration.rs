@@ -50,14 +50,23 @@ impl<S: Partition> Partitions<S> {
     /// while it is transferred. Does nothing if a range already starts at `at`, so the call is idempotent.
     ///
     /// # Errors
-    /// [`Error::Refused`] for hash partitions. [`Error::Unavailable`] while the range is being split at another key, or if any of its hosts
+    /// [`Error::Refused`] for hash partitions, and if the split was abandoned because a key on disk is too large. [`Error::Unavailable`] while the range is being split at another key, or if any of its hosts
     /// does not respond within [`request_deadline`](crate::PartitionsConfig#structfield.request_deadline): the upper half would have fewer
     /// voters than before. Other errors as for [`run`](Self::run).
     pub async fn split(&self, at: impl Into<Key>) -> Result<(), Error> {
         let (context, at) = (self.context(), at.into());
         let initial_members = self.initial_members_of_split(&at).await?;
         context.change(Change::Split { at: at.clone(), initial_members }).await?;
-        self.wait_until(&format!("the split at {at} is not complete"), |map| map.is_cut_at(&at)).await
+        let is_pending = |map: &Map| {
+            map.partition_of(at.as_ref()).and_then(|it| it.split.as_ref()).is_some_and(|split| split.at == at)
+        };
+        self.wait_until(&format!("the split at {at} is not complete"), |map| !is_pending(map)).await?;
+        if context.latest.get().is_cut_at(&at) {
+            return Ok(());
+        }
+        Err(Error::refused(format!(
+            "the split at {at} was abandoned, and the range serves as before; shrink or delete the key that the log of the range's leader names"
+        )))
     }
 
     /// Moves a group's replica to another host without downtime: the new replica catches up and becomes a voter before the old replica is

@@ -65,6 +65,8 @@ pub(crate) enum Change {
         layout: Layout,
         zones: Zones,
     },
+    /// Report: the new group of a split never opens, and the old group serves all its keys again.
+    Abandoned(GroupId),
 }
 
 impl Change {
@@ -82,6 +84,7 @@ impl Change {
             | Self::Opened(_)
             | Self::Settled { .. } => 0,
             Self::Recovery(_) | Self::Left { .. } | Self::StartedInZones { .. } => 1,
+            Self::Abandoned(_) => 2,
         }
     }
 }
@@ -113,6 +116,7 @@ impl Map {
             Change::Rebootstrap { group, initial_members } => self.rebootstrap(group, &initial_members)?,
             Change::Bootstrapped(group) => self.advance(group, Stage::Bootstrapping, Stage::Opening),
             Change::Opened(group) => self.mark_opened(group),
+            Change::Abandoned(group) => self.abandon_split(group),
             Change::Settled { group, epoch } => self.mark_settled(group, epoch),
             Change::Recovery(step) => self.apply_recovery(step)?,
             Change::Left { group, epoch, host } => {
@@ -316,6 +320,12 @@ impl Map {
             self.partitions[position].span = lower;
         }
         true
+    }
+
+    fn abandon_split(&mut self, group: GroupId) -> bool {
+        let is_opening = self.stage(group) == Some(Stage::Opening);
+        let abandon = |old: &mut MapEntry| old.split.take_if(|split| split.group == group).is_some();
+        is_opening && self.partitions.iter_mut().any(abandon) && self.groups.remove(&group).is_some()
     }
 
     fn mark_settled(&mut self, group: GroupId, epoch: u64) -> bool {

@@ -81,6 +81,12 @@ impl LatestMap {
         }
     }
 
+    /// Publishes a map as if this host's own log had reached that map.
+    #[cfg(test)]
+    pub(crate) fn offer_as_own(&self, map: Arc<Map>) {
+        self.publish(Published { map, is_own: true });
+    }
+
     /// Restores an older map, as if no newer map had arrived.
     #[cfg(test)]
     pub(crate) fn rewind(&self, map: Arc<Map>) {

@@ -2,6 +2,9 @@
 //!
 //! The *upper half* is the state of the keys from the split key on. To *seal* it, the old group stops serving those keys, and keeps their
 //! state. To *release* it, the old group drops that state once the new group has it. The upper half is in a group's log at all times.
+//!
+//! A split on disk is *abandoned* if a page cannot be encoded: the new group declines the upper half, the old group unseals it, and the map
+//! drops the new group. Routers also try the new group, so the old group must not unseal while the new group may still open.
 
 use bytes::Bytes;
 use consensus_api::{Failure, GroupId, Index};
@@ -13,13 +16,14 @@ use crate::chunks::divide;
 use crate::erased::ShardHandle;
 use crate::error::Error;
 use crate::key::{Key, KeyRange};
-use crate::map::Split;
 use crate::map::change::Change;
 use crate::map::placement::Stage;
+use crate::map::{MapEntry, Split};
 use crate::mutation::mutated;
 use crate::reconciler::take_step;
 use crate::router::Router;
 use crate::shard::contents::{AnyShard, Contents, Source};
+use crate::shard::factory::PageError;
 use crate::shard::transfer::{Manifest, Progress, Step, chunk_capacity};
 use crate::span::Span;
 
@@ -47,13 +51,36 @@ pub(super) async fn run(router: &Router, group: GroupId) -> Result<(), Error> {
     if version > 0 {
         router.send_step(new_group, &Step::Require(version)).await?;
     }
-    if take_step(context, group, Step::Seal { at, to: new_group }).await? == Progress::Sealed {
-        Transfer { router, replica: &replica, source: Source::SealedFor(new_group), span: &upper, new_group }
-            .run()
-            .await?;
-        take_step(context, group, Step::Release(new_group)).await?;
+    let has_opened = match take_step(context, group, Step::Seal { at, to: new_group }).await? {
+        Progress::Sealed => {
+            let source = Source::SealedFor(new_group);
+            match (Transfer { router, replica: &replica, source, span: &upper, new_group }).run().await {
+                Ok(()) => take_step(context, group, Step::Release(new_group)).await.map(|_| true)?,
+                Err(TransferError::Impossible(cause)) if context.latest.has_lineages() => {
+                    abandon(router, partition, new_group, &cause).await.map(|()| false)?
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        progress => progress != Progress::Abandoned,
+    };
+    context.change(if has_opened { Change::Opened(new_group) } else { Change::Abandoned(new_group) }).await
+}
+
+/// Makes the old group serve all keys of `partition` again. Fails if `new_group` has opened.
+async fn abandon(
+    router: &Router,
+    partition: &MapEntry,
+    new_group: GroupId,
+    cause: &Error,
+) -> Result<(), Error> {
+    if router.send_step(new_group, &Step::Decline(new_group)).await? != Progress::Abandoned {
+        return Err(Error::unavailable(format!("group {new_group} has opened meanwhile")));
     }
-    context.change(Change::Opened(new_group)).await
+    let unseal = Step::Unseal { to: new_group, span: partition.span.clone() };
+    take_step(&router.context, partition.group, unseal).await?;
+    tracing::warn!("the split of group {} is abandoned: {cause}", partition.group);
+    Ok(())
 }
 
 /// Opens the bootstrapped group `to` with the keys `span` of a local replica whose state no longer changes. Does nothing if `to` is open.
@@ -63,7 +90,33 @@ pub(crate) async fn copy_to(
     span: &Span,
     to: GroupId,
 ) -> Result<(), Error> {
-    Transfer { router, replica: source, source: Source::Survivor, span, new_group: to }.run().await
+    Ok(Transfer { router, replica: source, source: Source::Survivor, span, new_group: to }.run().await?)
+}
+
+/// The reason why the new group has not opened.
+enum TransferError {
+    /// A later attempt may succeed.
+    Interrupted(Error),
+    /// Every attempt fails.
+    Impossible(Error),
+}
+
+impl From<Error> for TransferError {
+    fn from(error: Error) -> Self {
+        Self::Interrupted(error)
+    }
+}
+
+impl From<consensus_api::Error> for TransferError {
+    fn from(error: consensus_api::Error) -> Self {
+        Self::Interrupted(error.into())
+    }
+}
+
+impl From<TransferError> for Error {
+    fn from((TransferError::Interrupted(error) | TransferError::Impossible(error)): TransferError) -> Self {
+        error
+    }
 }
 
 /// The transfer of the keys `span` from the local `replica` to `new_group`.
@@ -80,7 +133,7 @@ type Delivery = (Step, Progress);
 
 impl Transfer<'_> {
     /// Sends the responses, and then the keys. Returns `Ok` only once the new group has opened.
-    async fn run(&self) -> Result<(), Error> {
+    async fn run(&self) -> Result<(), TransferError> {
         let (source, span, chunk_bytes) = (self.source, self.span.clone(), self.chunk_bytes());
         let contents =
             self.replica.read_at(LOCAL, move |shard| shard.contents(source, &span, chunk_bytes)).await?;
@@ -104,11 +157,11 @@ impl Transfer<'_> {
         if has_opened {
             return Ok(());
         }
-        Err(Error::unavailable(format!("group {} has not opened", self.new_group)))
+        Err(Error::unavailable(format!("group {} has not opened", self.new_group)).into())
     }
 
     /// Sends a state in memory. Returns true if the new group has opened.
-    async fn send_snapshot(&self, version: u32, chunks: Vec<Bytes>) -> Result<bool, Error> {
+    async fn send_snapshot(&self, version: u32, chunks: Vec<Bytes>) -> Result<bool, TransferError> {
         let manifest = Manifest::of(self.span.clone(), version, &chunks);
         let step = |offset, bytes| Step::Take { manifest: manifest.clone(), offset, bytes };
         // The response to an empty chunk gives the offset that an earlier attempt has reached.
@@ -129,19 +182,24 @@ impl Transfer<'_> {
     }
 
     /// Sends a state on disk. Returns true if the new group has opened.
-    async fn send_pages(&self, version: u32) -> Result<bool, Error> {
+    async fn send_pages(&self, version: u32) -> Result<bool, TransferError> {
         let KeyRange { start, end } = self.span.bounds();
         // The response to a page without keys gives the key that an earlier attempt has reached.
         let manifest = Manifest::of(self.span.clone(), version, &[]);
         let next = Some(start.clone());
         let probe = Step::TakePage { start, next, manifest, offset: 0, bytes: Bytes::new() };
-        let Progress::WantsPage(reached, _) = self.router.send_step(self.new_group, &probe).await? else {
-            return Ok(true);
+        let reached = match self.router.send_step(self.new_group, &probe).await? {
+            Progress::WantsPage(reached, _) => reached,
+            Progress::Abandoned => {
+                let cause = format!("group {} has declined the keys {}", self.new_group, self.span);
+                return Err(TransferError::Impossible(Error::unavailable(cause)));
+            }
+            _ => return Ok(true),
         };
         let pages = stream::try_unfold(Some(reached), |start| {
             let range = start.map(|start| KeyRange { start, end: end.clone() });
             async move {
-                let Some(range) = range else { return Ok::<_, Error>(None) };
+                let Some(range) = range else { return Ok::<_, TransferError>(None) };
                 let (deliveries, next) = self.read_page(range, version).await?;
                 Ok(Some((stream::iter(deliveries.into_iter().map(Ok)), next)))
             }
@@ -151,11 +209,18 @@ impl Transfer<'_> {
 
     /// Returns the deliveries of the first page of `range`, and the first key of the next page. A page has several chunks only if the
     /// state of a key does not fit into a command.
-    async fn read_page(&self, range: KeyRange, version: u32) -> Result<(Vec<Delivery>, Option<Key>), Error> {
+    async fn read_page(
+        &self,
+        range: KeyRange,
+        version: u32,
+    ) -> Result<(Vec<Delivery>, Option<Key>), TransferError> {
         let (source, chunk_bytes, start) = (self.source, self.chunk_bytes(), range.start.clone());
         let read = move |shard: &dyn AnyShard| shard.page(source, range, chunk_bytes);
         let page = self.replica.read_at(LOCAL, read).await?;
-        let page = page.map_err(|it| self.unreadable(&it))?;
+        let page = page.map_err(|error| match error {
+            PageError::Unreadable(failure) => TransferError::Interrupted(self.unreadable(&failure)),
+            PageError::Unencodable(failure) => TransferError::Impossible(self.unreadable(&failure)),
+        })?;
         let (command, version, next) =
             page.map_or((Bytes::new(), version, None), |it| (it.command, it.version.max(version), it.next));
         let key_bytes = start.0.len() + next.as_ref().map_or(0, |next| next.0.len());
@@ -171,22 +236,29 @@ impl Transfer<'_> {
 
     /// Sends the steps in order, with up to `inflight_pieces_max` steps in flight. Returns true if the new group has opened. Fails if a
     /// chunk was lost or reordered; the next attempt continues at that chunk.
-    async fn deliver(&self, deliveries: BoxStream<'_, Result<Delivery, Error>>) -> Result<bool, Error> {
+    async fn deliver(
+        &self,
+        deliveries: BoxStream<'_, Result<Delivery, TransferError>>,
+    ) -> Result<bool, TransferError> {
         let context = &*self.router.context;
         let send = |(step, accepted): Delivery| async move {
-            Ok((self.router.send_step(self.new_group, &step).await?, accepted))
+            Ok::<_, TransferError>((self.router.send_step(self.new_group, &step).await?, accepted))
         };
         let mut responses = deliveries.map_ok(send).try_buffered(context.config.inflight_pieces_max).boxed();
         while let Some(response) = responses.try_next().await? {
             match response {
                 (Progress::Done, _) => return Ok(true),
                 _ if matches!(self.source, Source::SealedFor(_)) && !context.leads(self.replica.group()) => {
-                    return Err(Error::unavailable("another host leads the group now"));
+                    return Err(Error::unavailable("another host leads the group now").into());
                 }
                 (Progress::Wants(offset), Progress::Wants(end)) if offset >= end => {}
                 (Progress::WantsPage(key, offset), Progress::WantsPage(start, end))
                     if (&key, offset) >= (&start, end) => {}
-                _ => return Err(Error::unavailable(format!("group {} has missed a chunk", self.new_group))),
+                _ => {
+                    return Err(
+                        Error::unavailable(format!("group {} has missed a chunk", self.new_group)).into()
+                    );
+                }
             }
         }
         Ok(false)

@@ -8,7 +8,6 @@ use client::{ClientCredentials, ExtensionClient};
 use consensus_api::Clock;
 use node::SystemClock;
 
-use crate::admin::PartitionsAdmin;
 use crate::error::Error;
 use crate::partition::Partition;
 use crate::remote::client::RemotePartitions;
@@ -73,7 +72,7 @@ impl<S: Partition> RemoteBuilder<S> {
     /// [`Error::Unavailable`] if no host responds within [`request_timeout`](RemoteConfig#structfield.request_timeout).
     pub async fn connect(self) -> Result<RemotePartitions<S>, Error> {
         let Self { cluster, addresses, credentials, config, clock, .. } = self;
-        let admin = PartitionsAdmin::remote(&cluster, &addresses, credentials.clone());
+        let admin = Arc::new((cluster.clone(), credentials.clone()));
         let connector: Connector = Box::new(move |address| {
             Arc::new(ExtensionClient::<Request>::new(&cluster, [address], credentials.clone()))
         });

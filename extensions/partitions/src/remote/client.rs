@@ -6,7 +6,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use client::Permission;
+use client::{ClientCredentials, Permission};
 use consensus_api::{Clock, GroupId, NodeId, Payload};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
@@ -38,7 +38,8 @@ const UNTIMELY: &str = "the partition keeps no records of commands from that tim
 /// moves, leader changes, and hosts that are added or removed. The hosts must [serve](crate::Partitions::serve) clients.
 pub struct RemotePartitions<S> {
     shared: Arc<Shared>,
-    pub(super) admin: Option<PartitionsAdmin>,
+    /// The cluster's name and the credentials for an admin client.
+    pub(super) admin: Option<Arc<(String, ClientCredentials)>>,
     machine: PhantomData<fn(S)>,
 }
 
@@ -80,10 +81,12 @@ impl<S: Partition> RemotePartitions<S> {
         &self.shared.dispatcher
     }
 
-    /// Returns an admin client with the initial addresses and the credentials of this client. `None` for a simulated connection.
+    /// Returns an admin client with the current addresses and the credentials of this client. `None` for a simulated connection.
     #[doc(hidden)]
     pub fn admin(&self) -> Option<PartitionsAdmin> {
-        self.admin.clone()
+        let (cluster, credentials) = self.admin.as_deref()?;
+        let addresses = self.dispatcher().directory().addresses();
+        Some(PartitionsAdmin::remote(cluster, addresses, credentials.clone()))
     }
 
     /// Returns a channel to the host that currently gets the requests for `key`.

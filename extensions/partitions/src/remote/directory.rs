@@ -73,6 +73,13 @@ impl Directory {
         })
     }
 
+    /// Returns all known addresses, those of healthy endpoints first.
+    pub(crate) fn addresses(&self) -> Vec<String> {
+        let mut endpoints: Vec<_> = self.endpoints.iter().collect();
+        endpoints.sort_by_key(|(_, endpoint)| !endpoint.is_healthy);
+        endpoints.into_iter().map(|(address, _)| address.to_string()).collect()
+    }
+
     /// Returns the endpoint for the next attempt. Prefers a healthy endpoint, then an endpoint that the request has tried less often, then
     /// the leader of `group`, then a replica, and then the least recently used endpoint.
     pub(crate) fn choose(&mut self, group: Option<GroupId>, tried: &[Arc<str>]) -> Option<Target> {

@@ -91,6 +91,9 @@ impl Samples<'_> {
             samples.clone().fold(0.0, |sum, (sample, seconds)| sum + count(sample) as f64 / seconds)
         };
         let sizes = samples.clone().filter_map(|(sample, _)| Some((sample.applied, sample.bytes?)));
+        // Followers report no impediments.
+        let newest =
+            samples.clone().max_by_key(|(sample, _)| (sample.role == ReplicaRole::Leader, sample.applied));
         PartitionReport {
             span: entry.span.clone(),
             split: entry
@@ -101,6 +104,7 @@ impl Samples<'_> {
             writes_per_second: rate(|sample| sample.requests.writes),
             reads_per_second: rate(|sample| sample.requests.reads),
             stuck_locks: samples.clone().map(|(sample, _)| sample.stuck_locks).max().unwrap_or_default(),
+            impediments: newest.map(|(sample, _)| sample.impediments.clone()).unwrap_or_default(),
             group,
         }
     }

@@ -9,7 +9,7 @@ use futures::future::join_all;
 use crate::error::Error;
 use crate::map::Map;
 use crate::report::assemble::{Responses, assemble};
-use crate::report::sample::{Page, Sample};
+use crate::report::sample::{Page, Sample, SampleWithImpediments};
 use crate::report::{HostState, Report};
 use crate::router::Router;
 
@@ -49,7 +49,18 @@ async fn sample_host(router: &Router, host: NodeId, with_sizes: bool) -> Result<
     context.presence_at(host, GroupId::ZERO).await.ok_or(HostState::Unreachable)?;
     let request_page = async |first| {
         let deadline = context.after(context.config.probe_timeout * PAGE_TIMEOUTS);
-        let page = router.call(host, Sample { first, with_sizes }, deadline).await.ok();
+        let sample = Sample { first, with_sizes };
+        let page = match router.call(host, SampleWithImpediments(sample), deadline).await {
+            Ok((mut page, impediments)) => {
+                page.replicas
+                    .iter_mut()
+                    .zip(impediments)
+                    .for_each(|(replica, own)| replica.impediments = own);
+                Some(page)
+            }
+            Err(Error::Refused { .. }) => router.call(host, sample, deadline).await.ok(),
+            Err(_) => None,
+        };
         let makes_progress =
             |page: &Page| page.next.is_none_or(|next| next > first && !page.replicas.is_empty());
         page.filter(makes_progress).ok_or(HostState::NoStatistics)

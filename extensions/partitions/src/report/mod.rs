@@ -13,6 +13,7 @@ use consensus_api::{GroupId, Index, NodeId};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::collect::collect;
+use crate::impediment::Impediment;
 use crate::key::Key;
 use crate::span::Span;
 use crate::statistics::PlannerReport;
@@ -91,6 +92,10 @@ pub struct PartitionReport {
     pub reads_per_second: f64,
     /// The result of [`Partition::stuck_locks`](crate::Partition::stuck_locks), or 0 if no replica has reported it in time.
     pub stuck_locks: u64,
+    /// The reasons why the partition refuses requests although it has a leader. Hosts of release 0.1.2 report none. Serde skips this field,
+    /// so that programs of that release can decode a report.
+    #[serde(skip)]
+    pub impediments: Vec<Impediment>,
 }
 
 /// A split in progress, in a [`PartitionReport`].
@@ -182,6 +187,22 @@ impl Report {
     /// Returns the host with the id `id`.
     pub fn host(&self, id: NodeId) -> Option<&HostReport> {
         self.hosts.get(self.hosts.binary_search_by_key(&id, |host| host.id).ok()?)
+    }
+
+    /// Returns the report with the field that its encoding lacks.
+    pub(crate) fn with_impediments_apart(self) -> (Self, Vec<Vec<Impediment>>) {
+        let impediments = self.partitions.iter().map(|partition| partition.impediments.clone()).collect();
+        (self, impediments)
+    }
+
+    /// Reverses [`with_impediments_apart`](Self::with_impediments_apart).
+    pub(crate) fn from_parts((mut report, impediments): (Self, Vec<Vec<Impediment>>)) -> Self {
+        report
+            .partitions
+            .iter_mut()
+            .zip(impediments)
+            .for_each(|(partition, own)| partition.impediments = own);
+        report
     }
 
     /// Returns all groups: the map's group, the partitions' groups, and the new groups of splits in progress.

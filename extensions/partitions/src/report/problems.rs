@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use consensus_api::health::{Condition, ProblemKind};
 use consensus_api::{GroupId, Index, NodeId};
 
+use crate::impediment::Impediment;
 use crate::report::{GroupHealth, GroupReport, PartitionReport, ReplicaReport, Report};
 
 /// Maximum number of hosts that a condition names.
@@ -40,7 +41,41 @@ impl Report {
             let cause = format!("{partitions} under-replicated, because of the replicas on {hosts}");
             Condition::warning(ProblemKind::UnderReplicated, cause, remedy)
         });
-        [no_quorum, stuck_locks, no_leader, under_replicated].into_iter().flatten().collect()
+        let impediments: BTreeSet<Impediment> =
+            self.partitions.iter().flat_map(|partition| partition.impediments.iter().copied()).collect();
+        let impeded = impediments.into_iter().filter_map(|impediment| self.impeded_by(impediment));
+        no_quorum
+            .into_iter()
+            .chain(impeded)
+            .chain(stuck_locks)
+            .chain(no_leader)
+            .chain(under_replicated)
+            .collect()
+    }
+
+    fn impeded_by(&self, impediment: Impediment) -> Option<Condition> {
+        let (partitions, _) = self.affected(|partition| partition.impediments.contains(&impediment))?;
+        Some(match impediment {
+            Impediment::Restoring => Condition::error(
+                ProblemKind::PartitionUnavailable,
+                format!("{partitions} not serving, because a restore or a bulk load has not finished"),
+                "if the restore no longer runs, repeat `quorate partitions restore`, or add --abort",
+            )
+            .subject("restore"),
+            Impediment::Full(host) => Condition::error(
+                ProblemKind::WritesRefused,
+                format!(
+                    "{partitions} refusing new data, because host {host} has reached host_data_bytes_max"
+                ),
+                "delete data, raise the limit, or add a host and run `quorate partitions plan --run`",
+            )
+            .subject(host.to_string()),
+            Impediment::HoldsExhausted => Condition::warning(
+                ProblemKind::BackupBlocked,
+                format!("{partitions} out of history holds, so no further backup can begin"),
+                "wait for the running backups, or stop one. The hold of a process that has died expires by itself",
+            ),
+        })
     }
 
     /// Returns the groups with a voter on `host` that would lack a quorum if `host` stopped.

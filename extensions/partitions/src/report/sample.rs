@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::context::HostContext;
 use crate::erased::ShardHandle;
 use crate::error::Error;
+use crate::impediment::Impediment;
 use crate::report::ReplicaRole;
 use crate::router::Router;
 use crate::rpc::procedure::Procedure;
@@ -32,6 +33,10 @@ pub(crate) struct Sample {
     /// Whether to measure the sizes of the states.
     pub(super) with_sizes: bool,
 }
+
+/// A [`Sample`] whose response also has the impediments. Hosts of release 0.1.2 refuse it.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct SampleWithImpediments(pub(super) Sample);
 
 /// A host's description of itself and of some of its replicas.
 #[derive(Default, Serialize, Deserialize)]
@@ -64,6 +69,8 @@ pub(super) struct ReplicaSample {
     pub(super) requests: Requests,
     pub(super) bytes: Option<u64>,
     pub(super) stuck_locks: u64,
+    #[serde(skip)]
+    pub(super) impediments: Vec<Impediment>,
 }
 
 impl ReplicaSample {
@@ -100,6 +107,7 @@ impl ReplicaSample {
             requests,
             bytes: None,
             stuck_locks: 0,
+            impediments: Vec::new(),
         }
     }
 }
@@ -136,17 +144,35 @@ impl Procedure for Sample {
     }
 }
 
+impl Procedure for SampleWithImpediments {
+    const ID: u16 = 43;
+
+    type Output = (Page, Vec<Vec<Impediment>>);
+
+    async fn serve(self, router: &Router) -> Result<Self::Output, Error> {
+        let page = self.0.serve(router).await?;
+        let impediments = page.impediments();
+        Ok((page, impediments))
+    }
+}
+
 impl Page {
+    /// Returns the impediments of each replica.
+    fn impediments(&self) -> Vec<Vec<Impediment>> {
+        self.replicas.iter().map(|replica| replica.impediments.clone()).collect()
+    }
+
     /// Leaves replicas to the next page until the encoding fits into `bytes_max`, or only 1 replica is left.
     pub(super) fn shrink_to(&mut self, bytes_max: usize) {
-        while self.replicas.len() > 1 && postcard::to_stdvec(self).is_ok_and(|bytes| bytes.len() > bytes_max)
+        while self.replicas.len() > 1
+            && postcard::to_stdvec(&(&*self, self.impediments())).is_ok_and(|bytes| bytes.len() > bytes_max)
         {
             self.next = self.replicas.drain(self.replicas.len() / 2..).next().map(|replica| replica.group);
         }
     }
 }
 
-/// Reads the stuck locks and the sizes of the replicas that do not follow another leader. Omits the values that take longer than
+/// Reads the stuck locks, the impediments and the sizes of the replicas that do not follow another leader. Omits the values that take longer than
 /// `probe_timeout`, so that a busy state machine does not hide the state of the others.
 async fn read_states(
     context: &HostContext,
@@ -159,8 +185,10 @@ async fn read_states(
         |sample: &ReplicaSample| sample.problem.is_none() && sample.leader.is_none_or(|it| it == context.id);
     let selected = replicas.iter().zip(samples).filter(|(_, sample)| is_read(sample));
     let reads = selected.map(|((_, replica), sample)| async move {
-        let locks = replica.read_at(ReadLevel::AtLeast(Index::ZERO), move |shard| shard.stuck_locks(wall));
-        sample.stuck_locks = locks.await.unwrap_or_default();
+        let read = replica.read_at(ReadLevel::AtLeast(Index::ZERO), move |shard| {
+            (shard.stuck_locks(wall), shard.impediments(wall))
+        });
+        (sample.stuck_locks, sample.impediments) = read.await.unwrap_or_default();
         if with_sizes {
             sample.bytes = replica.size_bytes(now).await.ok();
         }

@@ -24,6 +24,7 @@ fn sample(group: GroupId, role: ReplicaRole, round: u64, leader: u64) -> Replica
         requests: Requests::default(),
         bytes: Some(70),
         stuck_locks: 2,
+        impediments: Vec::new(),
     }
 }
 

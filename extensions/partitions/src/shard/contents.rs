@@ -7,9 +7,10 @@ use consensus_api::{Failure, GroupId, LogTime, Snapshot, Time};
 
 use crate::chunks::{ChunkReader, chunks_of};
 use crate::image::{Image, Spool};
+use crate::impediment::Impediment;
 use crate::key::{Key, KeyRange};
 use crate::partition::Partition;
-use crate::shard::factory::EncodedPage;
+use crate::shard::factory::{EncodedPage, PageError};
 use crate::shard::import::Import;
 use crate::shard::metadata::Metadata;
 use crate::shard::responses::Responses;
@@ -78,6 +79,9 @@ pub(crate) trait AnyShard {
     /// Returns [`Partition::stuck_locks`].
     fn stuck_locks(&self, now: LogTime) -> u64;
 
+    /// Returns the reasons why the shard refuses requests at `now`.
+    fn impediments(&self, now: LogTime) -> Vec<Impediment>;
+
     /// Returns the size of the state, or the work that measures it.
     fn size(&self, now: Time) -> Size;
 
@@ -91,8 +95,12 @@ pub(crate) trait AnyShard {
     fn contents(&self, source: Source, span: &Span, chunk_bytes: usize) -> Result<Contents, Failure>;
 
     /// Returns the first page of `range` in `source`, or `None` if `range` has no key. The state must be on disk.
-    fn page(&self, source: Source, range: KeyRange, bytes_max: usize)
-    -> Result<Option<EncodedPage>, Failure>;
+    fn page(
+        &self,
+        source: Source,
+        range: KeyRange,
+        bytes_max: usize,
+    ) -> Result<Option<EncodedPage>, PageError>;
 
     /// Takes a consistent view of the served keys, and returns the work that writes their image. Returns `None` if the shard serves no keys.
     fn image(&self, chunk_bytes: usize) -> Result<Option<Deferred<(Image, Spool)>>, Failure>;
@@ -116,6 +124,11 @@ impl<S: Partition> AnyShard for Shard<S> {
 
     fn stuck_locks(&self, now: LogTime) -> u64 {
         self.state.stuck_locks(now)
+    }
+
+    fn impediments(&self, now: LogTime) -> Vec<Impediment> {
+        let restoring = self.metadata.is_fenced().then_some(Impediment::Restoring);
+        restoring.into_iter().chain(self.state.impediments(now)).collect()
     }
 
     fn size(&self, now: Time) -> Size {
@@ -161,15 +174,15 @@ impl<S: Partition> AnyShard for Shard<S> {
         source: Source,
         range: KeyRange,
         bytes_max: usize,
-    ) -> Result<Option<EncodedPage>, Failure> {
+    ) -> Result<Option<EncodedPage>, PageError> {
         let Storage::Disk(view) = &self.storage else {
-            return Err(Failure("the state is in memory".to_owned()));
+            return Err(Failure("the state is in memory".to_owned()).into());
         };
         if let Source::SealedFor(_) = source {
             self.metadata.is_sealed(source, &Span::Range(range.clone()))?;
         }
         let page = view.disk().page(&self.state, &range, bytes_max)?;
-        if view.is_current() { Ok(page) } else { Err(Failure("the keys have changed".to_owned())) }
+        if view.is_current() { Ok(page) } else { Err(Failure("the keys have changed".to_owned()).into()) }
     }
 
     fn image(&self, chunk_bytes: usize) -> Result<Option<Deferred<(Image, Spool)>>, Failure> {

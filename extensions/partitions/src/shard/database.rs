@@ -2,7 +2,8 @@
 //! never separates them from the user's data.
 //!
 //! ```text
-//!  key u32::MAX            head: u8 format, then the agreed version, the metadata, and the times of the responses
+//!  key u32::MAX            head: u8 format, then the agreed version, the metadata, and the times of the responses;
+//!                          in format 2, then the group of the last abandoned split
 //!  key u32::MAX - 1 - n    bucket n of the responses
 //! ```
 //!
@@ -13,7 +14,9 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use consensus_api::database::{Database, ExportFn, FIRST_RECORD_KEY, LastError, Records, Transaction};
+use consensus_api::database::{
+    Database, DigestFn, ExportFn, FIRST_RECORD_KEY, LastError, Records, Transaction,
+};
 use consensus_api::{Failure, Index, LogTime};
 
 use crate::mutation::mutated;
@@ -28,6 +31,8 @@ use crate::shard::{Shard, Storage};
 
 const HEAD_KEY: u32 = u32::MAX;
 const FORMAT: u8 = 1;
+/// The format of a shard that has abandoned a split.
+const FORMAT_WITH_ABANDONED: u8 = 2;
 
 /// The user's database, with the shard's own state.
 struct ShardDatabase<S> {
@@ -109,12 +114,17 @@ impl OwnState {
     /// Reads the records, or returns `None` if the database has none.
     fn load<S: Partition>(user: &dyn Database<S>) -> Result<Option<Self>, Failure> {
         let Some(head) = user.record(HEAD_KEY)? else { return Ok(None) };
-        let Some((&FORMAT, head)) = head.split_first() else {
-            return Err(Failure(
-                "the partition's records have an unknown format; use a newer program".to_owned(),
-            ));
+        let (version, metadata, times): (u32, Metadata, Times) = match head.split_first() {
+            Some((&FORMAT, head)) => responses::decode(head)?,
+            Some((&FORMAT_WITH_ABANDONED, head)) => {
+                let (version, metadata, times, group) = responses::decode(head)?;
+                (version, Metadata { abandoned: Some(group), ..metadata }, times)
+            }
+            _ => {
+                let cause = "the partition's records have an unknown format; use a newer program";
+                return Err(Failure(cause.to_owned()));
+            }
         };
-        let (version, metadata, times): (u32, Metadata, Times) = responses::decode(head)?;
         let mut responses = Responses::with_times(times);
         for bucket in (0..BUCKETS).filter(|_| !times.is_unused()) {
             user.record(bucket_key(bucket))?.map_or(Ok(()), |bytes| responses.insert_bucket(&bytes))?;
@@ -125,7 +135,11 @@ impl OwnState {
 
     /// Returns the head record, and the records of `buckets`.
     fn records(&self, buckets: impl Iterator<Item = u32>) -> Records {
-        let head = responses::encode(&(FORMAT, self.version, &self.metadata, self.responses.times()));
+        let fields = (self.version, &self.metadata, self.responses.times());
+        let head = match self.metadata.abandoned {
+            None => responses::encode(&(FORMAT, fields)),
+            Some(group) => responses::encode(&(FORMAT_WITH_ABANDONED, fields, group)),
+        };
         let buckets = buckets.map(|bucket| (bucket_key(bucket), self.responses.encode_bucket(bucket)));
         buckets.chain([(HEAD_KEY, head)]).collect()
     }
@@ -228,6 +242,10 @@ impl<S: Partition> Database<Shard<S>> for Handle<S> {
             let buckets = (0..BUCKETS).filter(|_| !own.responses.times().is_unused());
             self.0.disk.export_with(&user.view(), own.version, own.records(buckets))
         })
+    }
+
+    fn digest_view(&self) -> Result<DigestFn, Failure> {
+        self.call(|_, user| user.digest_view())
     }
 
     fn directory(&self) -> &Path {

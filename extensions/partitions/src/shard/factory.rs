@@ -36,7 +36,7 @@ pub(crate) trait Disk<S: StateMachine>: Send + Sync {
     fn delete(&self, range: KeyRange) -> S::Command;
 
     /// Returns the first page of `range`, or `None` if the state has no key in `range`.
-    fn page(&self, state: &S, range: &KeyRange, bytes_max: usize) -> Result<Option<EncodedPage>, Failure>;
+    fn page(&self, state: &S, range: &KeyRange, bytes_max: usize) -> Result<Option<EncodedPage>, PageError>;
 
     /// Takes a view of `state`, and returns the function that copies the view with `records`. No command may be applied during this call.
     fn export_with(&self, state: &S, version: u32, records: Records) -> Result<ExportFn, Failure>;
@@ -51,6 +51,27 @@ pub(crate) struct EncodedPage {
     /// The version of the user's state machine that the command needs.
     pub(crate) version: u32,
     pub(crate) next: Option<Key>,
+}
+
+/// The reason why a page cannot be copied.
+#[derive(Debug)]
+pub(crate) enum PageError {
+    /// A later attempt may succeed.
+    Unreadable(Failure),
+    /// The encoding refuses the command of the page, usually for its size. Every attempt fails until the keys change.
+    Unencodable(Failure),
+}
+
+impl From<Failure> for PageError {
+    fn from(failure: Failure) -> Self {
+        Self::Unreadable(failure)
+    }
+}
+
+impl From<PageError> for Failure {
+    fn from((PageError::Unreadable(failure) | PageError::Unencodable(failure)): PageError) -> Self {
+        failure
+    }
 }
 
 impl<S: Partition> Factory<S> {

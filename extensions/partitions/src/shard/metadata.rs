@@ -24,6 +24,10 @@ pub(super) struct Metadata {
     /// The first key of the next page that a new group on disk needs; `None` before the first page.
     pub(super) next_key: Option<Key>,
     pub(super) import: Option<Import>,
+    /// The new group of the last split that was abandoned, in the old group and in that new group. Only a state on disk has this field, and
+    /// its head record stores the field separately.
+    #[serde(skip)]
+    pub(super) abandoned: Option<GroupId>,
 }
 
 impl Metadata {
@@ -34,6 +38,11 @@ impl Metadata {
 
     pub(super) fn is_fenced(&self) -> bool {
         self.import.as_ref().is_some_and(Import::is_fenced)
+    }
+
+    /// Returns true if the split into `group` was abandoned. Group IDs rise, and the earlier splits of this shard have ended.
+    pub(super) fn has_abandoned(&self, group: GroupId) -> bool {
+        self.abandoned >= Some(group)
     }
 
     pub(super) fn is_transferring(&self) -> bool {

@@ -41,6 +41,10 @@ pub(super) fn find_split_key<S: Partition>(shard: &Shard<S>) -> Result<Option<Ke
     let Some(span) = shard.metadata.served().filter(|span| span.range().is_some()) else {
         return Ok(None);
     };
+    // A split that is abandoned again would interrupt the service of the upper half each time.
+    if let (Some(_), Storage::Disk(view)) = (shard.metadata.abandoned, &shard.storage) {
+        bytes_on_disk(shard, view.disk())?;
+    }
     let key = match (shard.state.split_key(), &shard.storage) {
         (None, Storage::Disk(view)) => middle_on_disk(shard, view.disk())?,
         (key, _) => key,

@@ -60,7 +60,15 @@ impl<T: Snapshot> Snapshot for ShardSnapshot<T> {
         match (self.metadata, self.responses.times().is_unused()) {
             (metadata, true) if metadata == Metadata::default() => out.write_all(&[BLANK])?,
             (
-                Metadata { span, outgoing, incoming, incoming_responses: None, next_key: None, import: None },
+                Metadata {
+                    span,
+                    outgoing,
+                    incoming,
+                    incoming_responses: None,
+                    next_key: None,
+                    import: None,
+                    ..
+                },
                 true,
             ) => {
                 out.write_all(&[RELEASED])?;
@@ -74,6 +82,16 @@ impl<T: Snapshot> Snapshot for ShardSnapshot<T> {
         }
         self.half.map_or(Ok(()), |half| write_part(half, out))?;
         self.state.write_to(out)
+    }
+
+    fn write_canonical(self, out: &mut dyn Write) -> io::Result<()> {
+        // The initial members of a new group compare these bytes, also with hosts of earlier releases.
+        if self.metadata == Metadata::default() {
+            return self.write_to(out);
+        }
+        write_part(SerdeSnapshot(self.metadata), out)?;
+        self.half.map_or(Ok(()), |half| half.write_canonical(out))?;
+        self.state.write_canonical(out)
     }
 }
 

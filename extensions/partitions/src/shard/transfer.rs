@@ -51,6 +51,10 @@ pub(crate) enum Step {
     TakePage { start: Key, next: Option<Key>, manifest: Manifest, offset: u64, bytes: Bytes },
     /// A step of the import `id` into the partition with the keys `span`.
     Import { id: u64, span: Span, step: ImportStep },
+    /// Keeps the new group on disk with this ID from ever opening, unless it is open. This step and the next need version 2 of the map.
+    Decline(GroupId),
+    /// Serves all keys of `span` again, because the group `to` has declined the sealed half.
+    Unseal { to: GroupId, span: Span },
 }
 
 impl Step {
@@ -99,6 +103,8 @@ pub(crate) enum Progress {
     /// The shard has applied no command since the entry with this index.
     Watching(Index),
     Import(ImportStage),
+    /// The split is abandoned: its new group never opens.
+    Abandoned,
 }
 
 /// The chunks of a byte string that a new group has received so far.
@@ -152,7 +158,18 @@ impl<S: Partition> Applying<'_, S> {
             Step::Open(span) => _ = self.metadata.span.get_or_insert(span),
             Step::Seal { at, to } => return Ok(self.seal(&at, to)),
             Step::Release(group) => self.release(group)?,
-            Step::Take { .. } | Step::TakeResponses { .. } | Step::TakePage { .. } if is_open => {}
+            Step::Take { .. } | Step::TakeResponses { .. } | Step::TakePage { .. } | Step::Decline(_)
+                if is_open => {}
+            Step::Decline(group) => {
+                (self.metadata.abandoned, self.metadata.incoming) = (Some(group), None);
+                return Ok(Progress::Abandoned);
+            }
+            Step::TakePage { .. } if self.metadata.abandoned.is_some() => return Ok(Progress::Abandoned),
+            Step::Unseal { to, span } => {
+                if self.metadata.outgoing.take_if(|group| *group == to).is_some() {
+                    (self.metadata.span, self.metadata.abandoned) = (Some(span), Some(to));
+                }
+            }
             Step::Take { manifest, offset, bytes } => return self.take_half(manifest, offset, bytes),
             Step::TakeResponses { manifest, offset, bytes } => {
                 return self.take_responses(manifest, offset, bytes);
@@ -171,7 +188,8 @@ impl<S: Partition> Applying<'_, S> {
         };
         match (span.cut(at), self.metadata.outgoing) {
             (_, Some(group)) if group == to => Progress::Sealed,
-            // A range only shrinks, so this split is already complete.
+            _ if self.metadata.has_abandoned(to) => Progress::Abandoned,
+            // Only the abandonment of this split could have extended the range, so this split is already complete.
             (None, _) => Progress::Done,
             (Some(_), Some(group)) => {
                 Progress::Refused(format!("an earlier split still waits for group {group}"))

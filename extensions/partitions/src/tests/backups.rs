@@ -4,6 +4,8 @@ use std::io::Cursor;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use consensus_api::GroupId;
+
 use super::actors::{Actor, all_keys};
 use super::properties::{History, RESTORED_WHOLE, WriteOutcome};
 use super::table::{Lookup, Rows};
@@ -149,14 +151,34 @@ pub(super) fn interrupted_restore() -> Violations {
     if visible > 0 {
         return [(RESTORED_WHOLE, format!("{visible} keys of an incomplete restore are visible"))].into();
     }
+    let is_reported = |world: &mut World| {
+        let report = world.run_ok_on(5, async |actor| actor.partitions.admin().report().await);
+        report.problems().iter().any(|problem| problem.subject == "restore")
+    };
+    assert!(is_reported(&mut world));
     restore(&mut world, &backup.bytes).unwrap();
     assert_eq!(rows(&mut world), expected);
+    assert!(!is_reported(&mut world));
     Violations::new()
 }
 
 #[test]
 fn restore_interrupted_serves_nothing_until_repeated() {
     assert_no_violation("an interrupted restore", interrupted_restore());
+}
+
+#[test]
+fn restore_onto_ranges_with_same_boundaries_spreads_them() {
+    let ((expected, backup), mut world) = (source(Raft), empty(Raft, 2, 5, None));
+    for at in ["f", "k"] {
+        world.run_ok_on(1, async move |actor| actor.partitions.split(at).await);
+    }
+    restore(&mut world, &backup.bytes).unwrap();
+    let map = world.map(1);
+    let holds_partition =
+        |host| map.groups().any(|(group, it)| group != GroupId::ZERO && it.hosts().contains(&host));
+    assert!(map.hosts().all(holds_partition), "{map}");
+    assert_eq!(rows(&mut world), expected);
 }
 
 #[test]

@@ -144,6 +144,8 @@ async fn remote_counters_across_splits_moves_and_kills_count_once() {
             client.reachable_hosts() == [2, 3, 4].map(NodeId) && client.map().hosts().count() == 3
         })
         .await;
+        let admin = client.admin().unwrap();
+        WAIT.until("a report through the new addresses", async || admin.report().await).await;
         is_over.store(true, Relaxed);
     };
     let (expected, ()) = join(join_all(all_keys().step_by(2).map(count)), operate).await;

@@ -245,7 +245,7 @@ pub(super) fn late_map() -> Violations {
     world.sim.spawn(1, async move |actor, _| actor.partitions.move_replica(group, 2, 4).await);
     world.sim.run_for(2 * SECOND);
     assert!(world.map(4).epoch() < map_without_host_4.epoch(), "{}", world.state());
-    world.on(4, async |actor| actor.partitions.context().latest.offer(map_without_host_4));
+    world.on(4, async |actor| actor.partitions.context().latest.offer_as_own(map_without_host_4));
     world.sim.run_for(SECOND);
     world.sim.heal();
     world.audit_logs_for(4, 5 * SECOND);

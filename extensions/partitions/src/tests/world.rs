@@ -317,10 +317,10 @@ impl World {
             let assigned =
                 map.groups().filter(|(group, it)| *group == GroupId::ZERO || it.has_replica_on(host));
             let assigned: Vec<GroupId> = assigned.map(|(group, _)| group).collect();
-            // The map has a log of its own, and a second log after a recovery.
+            // The map has a log of its own, and after recoveries also the logs of its last two generations.
             let (logs, of_map): (Vec<_>, Vec<_>) =
                 actor.host.groups().into_iter().partition(|it| Map::is_partition_id(*it));
-            let of_map_max = 1 + usize::from(map.generation() > 0);
+            let of_map_max = 1 + map.generation().min(2) as usize;
             if actor.partitions.map() != map || logs != assigned[1..] || of_map.len() > of_map_max {
                 return Some(format!("host {host} has an old map, or the logs {:?}", actor.host.groups()));
             }

@@ -3,7 +3,7 @@
 use consensus_api::{GroupId, Time};
 use futures::future::{join, join_all};
 use futures::{StreamExt, stream};
-use quorate_partitions::{Key, KeyRange};
+use quorate_partitions::{Key, KeyRange, Span};
 
 use crate::coordinator::Coordinator;
 use crate::error::Error;
@@ -12,6 +12,7 @@ use crate::mutation::mutated;
 use crate::protocol::{Answer, HeldKey, LISTED_LOCKS_MAX, LockRecord, Query, Resolution, Step, Verdict};
 use crate::range::RangePart;
 use crate::route::Freshness;
+use crate::time::HybridTime;
 
 /// Maximum number of partitions whose locks are requested concurrently.
 const QUERIES_IN_FLIGHT_MAX: usize = 64;
@@ -80,7 +81,26 @@ impl Coordinator {
         let mut locks =
             join_all(locks.into_iter().map(plan)).await.into_iter().collect::<Result<Vec<_>, _>>()?;
         locks.retain(|planned| planned.lock.is_stuck || planned.lock.is_stale || planned.may_lose_atomicity);
-        Ok(LockPlan { locks, is_truncated, stale, unreachable })
+        let timestamps = stream::iter(stale.clone()).map(|span| self.last_timestamp(span));
+        let timestamps: Vec<_> = timestamps.buffered(QUERIES_IN_FLIGHT_MAX).collect().await;
+        Ok(LockPlan {
+            locks,
+            is_truncated,
+            stale,
+            unreachable,
+            complete_until: timestamps.into_iter().min().flatten(),
+        })
+    }
+
+    /// Returns the closed timestamp of any replica of `span`. The replica has the writes or the locks of all commits up to that timestamp.
+    async fn last_timestamp(&self, span: Span) -> Option<HybridTime> {
+        let (key, deadline) = (self.slot_keys.key_in(&span), self.short_deadline());
+        let read =
+            || self.query(Query::Read { keys: vec![key.clone()], moment: None }, Freshness::Any, deadline);
+        match self.retry(deadline, read).await {
+            Ok(Answer::Rows { closed, .. }) => Some(closed),
+            _ => None,
+        }
     }
 
     async fn plan_lock(

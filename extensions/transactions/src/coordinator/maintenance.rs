@@ -49,9 +49,10 @@ impl Coordinator {
     /// Checks all replicas on this host, and starts a job for each that needs a command. Returns the input of the next call.
     pub(super) async fn maintain(self: &Arc<Self>, sequences: &Sequences, jobs: &mut Jobs) -> Sequences {
         let Some((host, keys)) = self.route.hosted() else { return Sequences::new() };
-        let usages = join_all(keys.iter().map(|key| self.usage(key.clone(), self.short_deadline()))).await;
-        let tablets: Vec<(Bytes, Usage)> =
-            keys.into_iter().zip(usages).filter_map(|(key, usage)| Some((key, usage.ok()?))).collect();
+        let mut tablets = self.usages(&keys).await;
+        if self.evict_holds_if_full(&tablets).await {
+            tablets = self.usages(&keys).await;
+        }
         let statuses = || tablets.iter().map(|(_, usage)| usage.status);
 
         // A quarter of the budget is left for the writes until the next sweep.
@@ -79,6 +80,28 @@ impl Coordinator {
             }
         }
         tablets.into_iter().map(|(key, usage)| (key, usage.sequence)).collect()
+    }
+
+    async fn usages(&self, keys: &[Bytes]) -> Vec<(Bytes, Usage)> {
+        let usages = join_all(keys.iter().map(|key| self.usage(key.clone(), self.short_deadline()))).await;
+        keys.iter().zip(usages).filter_map(|(key, usage)| Some((key.clone(), usage.ok()?))).collect()
+    }
+
+    /// Ends the readers' holds if only held versions make this host exceed its limit, so that no reader stops the writes. Returns true in
+    /// that case.
+    async fn evict_holds_if_full(&self, tablets: &[(Bytes, Usage)]) -> bool {
+        let sum = |bytes: fn(&TabletStatus) -> u64| {
+            tablets.iter().map(|(_, usage)| bytes(&usage.status)).sum::<u64>()
+        };
+        let (data, held) = (sum(|status| status.data_bytes), sum(|status| status.held_bytes));
+        if !self.config.host_data_bytes_max.is_some_and(|bytes_max| (data..data + held).contains(&bytes_max))
+        {
+            return false;
+        }
+        let holding = tablets.iter().filter(|(_, usage)| usage.status.held_bytes > 0);
+        join_all(holding.map(|(key, _)| self.send(Step::EvictHolds(key.clone()), self.short_deadline())))
+            .await;
+        true
     }
 
     /// Returns the step that raises, renews or clears this host's alarm in a partition, if a step is due.

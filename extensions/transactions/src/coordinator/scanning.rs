@@ -13,7 +13,7 @@ use crate::access_set::AccessSet;
 use crate::coordinator::Coordinator;
 use crate::error::Error;
 use crate::mutation::mutated;
-use crate::protocol::{Answer, PAGE_ROWS_MAX, Page, Query, Row, ScanQuery, Step};
+use crate::protocol::{Answer, HoldScope, PAGE_ROWS_MAX, Page, Query, Row, ScanQuery, Step};
 use crate::range::{Cursor, RangePart};
 use crate::route::Freshness;
 use crate::time::{HybridTime, millis, within};
@@ -214,29 +214,39 @@ impl Coordinator {
         if is_current { Ok(()) } else { Err(Error::Conflict) }
     }
 
-    /// Creates or renews the hold `id` in all partitions of `range`.
+    /// Creates or renews the hold `id` in all partitions of `scope`.
     pub(crate) async fn renew_hold(
         &self,
         id: u64,
         timestamp: HybridTime,
-        range: &KeyRange,
+        scope: &HoldScope,
         deadline: Time,
     ) -> Result<(), Error> {
-        self.send_hold(id, timestamp, range, millis(self.config.lease()), deadline).await
+        self.send_hold(id, timestamp, scope, millis(self.config.lease()), deadline).await
     }
 
     async fn send_hold(
         &self,
         id: u64,
         timestamp: HybridTime,
-        range: &KeyRange,
+        scope: &HoldScope,
         lease_ms: u64,
         deadline: Time,
     ) -> Result<(), Error> {
-        let send = |RangePart { keys, .. }| {
-            self.execute(Step::Hold { keys, id, moment: timestamp, lease_ms }, deadline)
+        let send = |RangePart { keys, .. }| async move {
+            let (moment, scope) = (timestamp, scope.clone());
+            match self
+                .execute(Step::ScopedHold { keys: keys.clone(), id, moment, lease_ms, scope }, deadline)
+                .await
+            {
+                // A host of release 0.1.2 knows only holds of whole partitions.
+                Err(Error::Refused { .. }) => {
+                    self.execute(Step::Hold { keys, id, moment, lease_ms }, deadline).await
+                }
+                held => held,
+            }
         };
-        self.for_all_parts(range, deadline, send).await.map(drop)
+        self.for_all_parts(&scope.range, deadline, send).await.map(drop)
     }
 
     /// Renews a hold until the sender of `dropped` is dropped, and then releases the hold. A scan reports a hold that was lost.
@@ -244,14 +254,14 @@ impl Coordinator {
         self: Arc<Self>,
         id: u64,
         timestamp: HybridTime,
-        range: KeyRange,
+        scope: HoldScope,
         mut dropped: oneshot::Receiver<()>,
     ) {
         while within(&*self.clock, self.clock.now() + self.config.lease() / 4, &mut dropped).await.is_none() {
             if !mutated("holds/not-renewed") {
-                let _ = self.renew_hold(id, timestamp, &range, self.deadline()).await;
+                let _ = self.renew_hold(id, timestamp, &scope, self.deadline()).await;
             }
         }
-        let _ = self.send_hold(id, timestamp, &range, 0, self.short_deadline()).await;
+        let _ = self.send_hold(id, timestamp, &scope, 0, self.short_deadline()).await;
     }
 }

@@ -14,8 +14,8 @@ use smallvec::SmallVec;
 
 pub use self::version_1::TabletStatus;
 pub(crate) use self::version_1::{
-    Conditions, HOLDS_MAX, LISTED_LOCKS_MAX, Lease, LoadAction, LockRecord, PAGE_BYTES_MAX, PAGE_ROWS_MAX,
-    Page, Place, Probe, QueueAction, Refusal, ScanQuery, TicketUse, Usage,
+    Conditions, HOLDS_MAX, HoldScope, LISTED_LOCKS_MAX, Lease, LoadAction, LockRecord, PAGE_BYTES_MAX,
+    PAGE_ROWS_MAX, Page, Place, Probe, QueueAction, RESERVED_HOLDS, Refusal, ScanQuery, TicketUse, Usage,
 };
 use crate::name::{Attempt, TransactionName};
 use crate::time::{ClockAhead, HybridTime};
@@ -132,6 +132,10 @@ pub(crate) enum Step {
     Alarm { key: Bytes, host: NodeId, lease_ms: u64 },
     /// Executes a step of the bulk load `id` in the partition of `keys`.
     Load { keys: Keys, id: u64, action: LoadAction },
+    /// A `Hold` that keeps only the keys of `scope`. This step and all later steps need version 2.
+    ScopedHold { keys: Keys, id: u64, moment: HybridTime, lease_ms: u64, scope: HoldScope },
+    /// Ends the readers' holds that keep versions in the partition of the key, because a host is full.
+    EvictHolds(Bytes),
 }
 
 impl Resolution {
@@ -162,6 +166,7 @@ impl Step {
             Self::Abort(Attempt { name, .. }) | Self::Withdraw(name) => name.created_at,
             Self::Close { moment, .. }
             | Self::Hold { moment, .. }
+            | Self::ScopedHold { moment, .. }
             | Self::Load { action: LoadAction::Begin(moment) | LoadAction::BeginAndExpire(moment), .. } => {
                 *moment
             }
@@ -169,6 +174,7 @@ impl Step {
             | Self::Queue { .. }
             | Self::ExpireTickets { .. }
             | Self::Alarm { .. }
+            | Self::EvictHolds(_)
             | Self::Load { .. } => HybridTime::ZERO,
         }
     }
@@ -182,10 +188,11 @@ impl Step {
             Self::Abort(Attempt { name, .. }) | Self::Withdraw(name) => (slice::from_ref(&name.primary), &[]),
             Self::Close { key, .. }
             | Self::Collect(key)
+            | Self::EvictHolds(key)
             | Self::Queue { key, .. }
             | Self::ExpireTickets { key, .. }
             | Self::Alarm { key, .. } => (slice::from_ref(key), &[]),
-            Self::Hold { keys, .. } | Self::Load { keys, .. } => (keys, &[]),
+            Self::Hold { keys, .. } | Self::ScopedHold { keys, .. } | Self::Load { keys, .. } => (keys, &[]),
         };
         let (conditions, loaded): (_, &[(Bytes, Bytes)]) = match self {
             Self::PrepareIf { conditions, .. } | Self::CommitIf { conditions, .. } => {
@@ -216,6 +223,7 @@ impl Step {
             | Self::Hold { .. }
             | Self::Alarm { .. } => 1,
             Self::Load { action, .. } => action.version(),
+            Self::ScopedHold { .. } | Self::EvictHolds(_) => 2,
         }
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{LogTime, NodeId};
+use quorate_partitions::KeyRange;
 use serde::{Deserialize, Serialize};
 
 use crate::protocol::{HeldKey, Row};
@@ -16,8 +17,10 @@ use crate::time::HybridTime;
 pub(crate) const PAGE_ROWS_MAX: usize = 1024;
 /// Size at which a [`Page`] takes no further row.
 pub(crate) const PAGE_BYTES_MAX: usize = 1 << 20;
-/// Maximum number of history holds on one tablet.
+/// Maximum number of readers' history holds on one tablet.
 pub(crate) const HOLDS_MAX: usize = 16;
+/// Number of further holds that only backups can take.
+pub(crate) const RESERVED_HOLDS: usize = 2;
 /// Maximum number of locks that are listed for an operator.
 pub(crate) const LISTED_LOCKS_MAX: usize = 1024;
 /// Age from which a lock is reported as stuck.
@@ -117,6 +120,14 @@ impl LoadAction {
             Self::BeginAndExpire(_) | Self::Count | Self::FinishWith(_) => 2,
         }
     }
+}
+
+/// What a hold keeps, and for whom.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct HoldScope {
+    pub(crate) range: KeyRange,
+    /// If true, the hold may take a reserved place, and is never evicted.
+    pub(crate) is_backup: bool,
 }
 
 /// A period of log time after which a hold or an alarm ends unless it is renewed.

@@ -54,6 +54,7 @@ const fn permission_of(step: &Step) -> Permission {
     match step {
         // A read at a timestamp closes that timestamp first. That changes no value, and aborts no transaction.
         Step::Close { .. } | Step::Hold { .. } => Permission::Read,
+        Step::ScopedHold { scope, .. } if !scope.is_backup => Permission::Read,
         Step::Prepare { .. }
         | Step::Commit { .. }
         | Step::Abort(_)
@@ -62,7 +63,11 @@ const fn permission_of(step: &Step) -> Permission {
         | Step::PrepareIf { .. }
         | Step::CommitIf { .. }
         | Step::Queue { .. } => Permission::Write,
-        Step::ExpireTickets { .. } | Step::Alarm { .. } | Step::Load { .. } => Permission::Administer,
+        Step::ExpireTickets { .. }
+        | Step::Alarm { .. }
+        | Step::Load { .. }
+        | Step::ScopedHold { .. }
+        | Step::EvictHolds(_) => Permission::Administer,
     }
 }
 
@@ -87,7 +92,7 @@ impl ClientPolicy<Tablet> for TablePolicy {
             limits.clock_ahead_max_ms = u64::MAX;
         }
         // A client's timeout is below `outcome_retention`, which limits the lease that it needs.
-        if let Step::Hold { lease_ms, .. } = &mut command.step {
+        if let Step::Hold { lease_ms, .. } | Step::ScopedHold { lease_ms, .. } = &mut command.step {
             let config = coordinator.config();
             *lease_ms =
                 millis(config.clone().request_deadline(config.outcome_retention).lease()).min(*lease_ms);

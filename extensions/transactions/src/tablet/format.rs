@@ -1,11 +1,22 @@
-//! The snapshot format of version 0, which a tablet writes until all members of its group support version 1.
+//! The earlier snapshot formats. A tablet writes such a format until all members of its group support the next version.
 
+use std::collections::BTreeMap;
+
+use consensus_api::NodeId;
+use imbl::OrdMap;
+use quorate_partitions::KeyRange;
 use serde::{Deserialize, Serialize};
 
-use crate::tablet::Tablet;
+use crate::name::TransactionName;
+use crate::protocol::Lease;
+use crate::tablet::holds::Holds1;
+use crate::tablet::load::Load;
 use crate::tablet::locks::Locks;
 use crate::tablet::outcomes::Outcomes;
+use crate::tablet::queues::Queues;
+use crate::tablet::range_locks::RangeLocks;
 use crate::tablet::versions::Versions;
+use crate::tablet::{Tablet, ord_map};
 use crate::time::HybridClock;
 
 /// A [`Tablet`] without the fields that only commands of version 1 fill.
@@ -27,5 +38,44 @@ impl From<Tablet> for Tablet0 {
 impl From<Tablet0> for Tablet {
     fn from(Tablet0 { versions, locks, outcomes, clock, now_ms }: Tablet0) -> Self {
         Self { versions, locks, outcomes, clock, now_ms, ..Self::default() }
+    }
+}
+
+/// A [`Tablet`] whose holds have no scopes.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Tablet1 {
+    base: Tablet0,
+    range_locks: RangeLocks,
+    #[serde(deserialize_with = "ord_map::deserialize")]
+    prepared_ranges: OrdMap<TransactionName, Vec<KeyRange>>,
+    queues: Queues,
+    holds: Holds1,
+    alarms: BTreeMap<NodeId, Lease>,
+    load: Option<Load>,
+}
+
+impl From<Tablet> for Tablet1 {
+    fn from(tablet: Tablet) -> Self {
+        let Tablet {
+            versions,
+            locks,
+            outcomes,
+            clock,
+            now_ms,
+            range_locks,
+            prepared_ranges,
+            queues,
+            holds,
+            alarms,
+            load,
+        } = tablet;
+        let base = Tablet0 { versions, locks, outcomes, clock, now_ms };
+        Self { base, range_locks, prepared_ranges, queues, holds: holds.into(), alarms, load }
+    }
+}
+
+impl From<Tablet1> for Tablet {
+    fn from(Tablet1 { base, range_locks, prepared_ranges, queues, holds, alarms, load }: Tablet1) -> Self {
+        Self { range_locks, prepared_ranges, queues, holds: holds.into(), alarms, load, ..base.into() }
     }
 }

@@ -1,16 +1,17 @@
 //! [`Holds`]: timestamps that stay readable after garbage collection has passed them.
 //!
 //! A hold does not delay garbage collection. When a version that is visible at a held timestamp is collected, the hold keeps it. A hold
-//! therefore keeps at most 1 version of each key, however often the key is written.
+//! therefore keeps at most 1 version of each key in its range, however often the key is written.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consensus_api::LogTime;
 use imbl::OrdMap;
+use quorate_partitions::KeyRange;
 use serde::{Deserialize, Serialize};
 
-use crate::protocol::{HOLDS_MAX, Lease, Refusal, Version};
+use crate::protocol::{HOLDS_MAX, HoldScope, Lease, RESERVED_HOLDS, Refusal, Version};
 use crate::tablet::ord_map;
 use crate::tablet::version_map::{VersionMap, version_bytes};
 use crate::time::HybridTime;
@@ -18,6 +19,24 @@ use crate::time::HybridTime;
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
 pub(super) struct Holds {
     by_timestamp: BTreeMap<HybridTime, Hold>,
+    /// The scope of each holder, by its ID. A holder without a scope is a reader of all keys.
+    scopes: BTreeMap<u64, HoldScope>,
+}
+
+/// The [`Holds`] in a snapshot of version 1, which has no scopes.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Holds1(BTreeMap<HybridTime, Hold>);
+
+impl From<Holds> for Holds1 {
+    fn from(holds: Holds) -> Self {
+        Self(holds.by_timestamp)
+    }
+}
+
+impl From<Holds1> for Holds {
+    fn from(Holds1(by_timestamp): Holds1) -> Self {
+        Self { by_timestamp, scopes: BTreeMap::new() }
+    }
 }
 
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
@@ -32,8 +51,14 @@ struct Hold {
 }
 
 impl Holds {
-    pub(super) fn contains(&self, timestamp: HybridTime) -> bool {
-        self.by_timestamp.contains_key(&timestamp)
+    /// Returns true if a holder of `timestamp` has a range for which `fits` is true.
+    pub(super) fn covers(&self, timestamp: HybridTime, fits: impl Fn(&KeyRange) -> bool) -> bool {
+        self.by_timestamp.get(&timestamp).is_some_and(|hold| hold.covers(&self.scopes, fits))
+    }
+
+    /// Returns true if no further hold is possible at `now`, not even for a backup.
+    pub(super) fn are_exhausted(&self, now: LogTime) -> bool {
+        self.leases().filter(|lease| !lease.is_expired(now)).count() >= HOLDS_MAX + RESERVED_HOLDS
     }
 
     pub(super) fn leases(&self) -> impl Iterator<Item = Lease> {
@@ -44,14 +69,41 @@ impl Holds {
         self.by_timestamp.values().map(|hold| hold.bytes).sum()
     }
 
-    /// Creates or renews a lease on `timestamp`, which must be readable.
-    pub(super) fn renew(&mut self, timestamp: HybridTime, id: u64, lease: Lease) -> Result<(), Refusal> {
+    /// Creates or renews a lease on `timestamp`, which must be readable in `scope`.
+    pub(super) fn renew(
+        &mut self,
+        timestamp: HybridTime,
+        (id, scope): (u64, Option<HoldScope>),
+        lease: Lease,
+    ) -> Result<(), Refusal> {
+        // The range of an ID must not grow at a timestamp that was not checked.
+        if self.by_timestamp.iter().any(|(held, hold)| *held != timestamp && hold.leases.contains_key(&id))
+            && self.scopes.get(&id) != scope.as_ref()
+        {
+            self.release(id);
+        }
         let exists = self.by_timestamp.get(&timestamp).is_some_and(|hold| hold.leases.contains_key(&id));
-        if !exists && self.leases().count() >= HOLDS_MAX {
+        let holders = self.by_timestamp.values().flat_map(|hold| hold.leases.keys());
+        let readers = holders.clone().filter(|id| !is_backup(self.scopes.get(id))).count();
+        let has_place = holders.count() < HOLDS_MAX + RESERVED_HOLDS
+            && (readers < HOLDS_MAX || is_backup(scope.as_ref()));
+        if !exists && !has_place {
             return Err(Refusal::TooManyHolds);
         }
         self.by_timestamp.entry(timestamp).or_default().leases.insert(id, lease);
+        match scope {
+            Some(scope) => self.scopes.insert(id, scope),
+            None => self.scopes.remove(&id),
+        };
         Ok(())
+    }
+
+    /// Ends the readers' holds that keep versions.
+    pub(super) fn evict_readers(&mut self) {
+        for hold in self.by_timestamp.values_mut().filter(|hold| hold.bytes > 0) {
+            hold.leases.retain(|id, _| is_backup(self.scopes.get(id)));
+        }
+        self.retain_leases(|_, _| true);
     }
 
     pub(super) fn release(&mut self, id: u64) {
@@ -67,12 +119,15 @@ impl Holds {
             hold.leases.retain(|id, lease| keeps(*id, *lease));
             !hold.leases.is_empty()
         });
+        self.scopes.retain(|id, _| self.by_timestamp.values().any(|hold| hold.leases.contains_key(id)));
     }
 
     /// Keeps the held versions of `key`, before its versions below `time` are removed from `values`.
     pub(super) fn keep(&mut self, values: &VersionMap, key: &Bytes, time: HybridTime) {
         for (timestamp, hold) in self.by_timestamp.range_mut(..time) {
-            if let Some((time, write)) = values.at(key, *timestamp).filter(|(_, write)| write.0.is_some()) {
+            if hold.covers(&self.scopes, |range| range.contains(key))
+                && let Some((time, write)) = values.at(key, *timestamp).filter(|(_, write)| write.0.is_some())
+            {
                 hold.bytes += version_bytes(key, write.0.as_ref());
                 hold.versions.insert(key.clone(), Version::written(write.clone(), time));
             }
@@ -98,6 +153,16 @@ impl Holds {
             hold.bytes = hold.bytes.saturating_sub(bytes);
             (*timestamp, Hold { leases: hold.leases.clone(), versions, bytes })
         };
-        Self { by_timestamp: self.by_timestamp.iter_mut().map(split).collect() }
+        Self { by_timestamp: self.by_timestamp.iter_mut().map(split).collect(), scopes: self.scopes.clone() }
     }
+}
+
+impl Hold {
+    fn covers(&self, scopes: &BTreeMap<u64, HoldScope>, fits: impl Fn(&KeyRange) -> bool) -> bool {
+        self.leases.keys().any(|id| scopes.get(id).is_none_or(|scope| fits(&scope.range)))
+    }
+}
+
+fn is_backup(scope: Option<&HoldScope>) -> bool {
+    scope.is_some_and(|scope| scope.is_backup)
 }

@@ -3,6 +3,7 @@
 use quorate_partitions::KeyRange;
 use serde::{Deserialize, Serialize};
 
+use crate::mutation::mutated;
 use crate::protocol::{Limits, LoadAction, Refusal, Reply};
 use crate::tablet::Tablet;
 use crate::time::HybridTime;
@@ -31,7 +32,9 @@ impl Tablet {
                     self.begin_load(id, timestamp, limits)?;
                 }
                 // The data has the effects of the transactions up to `timestamp`, but their outcomes are lost.
-                self.outcomes.expire_names(timestamp.min(self.clock.last()));
+                if !mutated("load/names-not-expired") {
+                    self.outcomes.expire_names(timestamp.min(self.clock.last()));
+                }
             }
             (LoadAction::Count, Some(load)) => {
                 return Ok(Reply::Loaded((!load.is_finished).then(|| self.versions.key_count() as u64)));

@@ -23,10 +23,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus_api::{ApplyContext, LogTime, NodeId, Queryable, StateMachine, snapshot_with_serde};
 use imbl::OrdMap;
-use quorate_partitions::{Key, KeyRange, Partition};
+use quorate_partitions::{Impediment, Key, KeyRange, Partition};
 use serde::{Deserialize, Serialize};
 
-use self::format::Tablet0;
+use self::format::{Tablet0, Tablet1};
 use self::holds::Holds;
 use self::load::Load;
 use self::locks::Locks;
@@ -38,9 +38,10 @@ use self::versions::Versions;
 use crate::mutation::mutated;
 use crate::name::{Attempt, TransactionName};
 use crate::protocol::{
-    Access, Answer, Command, Commit, Conditions, HeldKey, Keys, LISTED_LOCKS_MAX, Lease, Limits, Query,
-    QueueAction, Refusal, Reply, Resolution, Step, TRANSACTION_BYTES_MAX, Verdict,
+    Access, Answer, Command, Commit, Conditions, HeldKey, HoldScope, Keys, LISTED_LOCKS_MAX, Lease, Limits,
+    Query, QueueAction, Refusal, Reply, Resolution, Step, TRANSACTION_BYTES_MAX, Verdict,
 };
+use crate::range::covers;
 use crate::time::{HybridClock, HybridTime};
 
 /// Number of old records that a command collects for each of its keys. A key adds fewer records than this.
@@ -157,7 +158,14 @@ impl Tablet {
                 Ok(Reply::Done)
             }
             Step::Hold { id, moment: timestamp, lease_ms, .. } => {
-                self.hold(id, timestamp, lease(lease_ms), limits).map(|()| Reply::Done)
+                self.hold((id, None), timestamp, lease(lease_ms), limits)
+            }
+            Step::ScopedHold { id, moment: timestamp, lease_ms, scope, .. } => {
+                self.hold((id, Some(scope)), timestamp, lease(lease_ms), limits)
+            }
+            Step::EvictHolds(_) => {
+                self.holds.evict_readers();
+                Ok(Reply::Done)
             }
             Step::Alarm { host, lease_ms, .. } => {
                 self.alarms.insert(host, lease(lease_ms));
@@ -217,19 +225,26 @@ impl Tablet {
         Ok(Reply::Decided(Verdict::Committed(commit)))
     }
 
-    fn hold(&mut self, id: u64, timestamp: HybridTime, lease: Lease, limits: Limits) -> Result<(), Reply> {
+    fn hold(
+        &mut self,
+        (id, scope): (u64, Option<HoldScope>),
+        timestamp: HybridTime,
+        lease: Lease,
+        limits: Limits,
+    ) -> Result<Reply, Reply> {
         if lease.duration_ms == 0 {
             self.holds.release(id);
-            return Ok(());
+            return Ok(Reply::Done);
         }
         if self.is_loading() {
             return Err(Reply::Refused(Refusal::Loading));
         }
-        if self.is_collected(timestamp) {
+        let range = scope.as_ref().map_or_else(KeyRange::all, |scope| scope.range.clone());
+        if self.is_collected(timestamp, |held| covers(held, &range)) {
             return Err(Reply::Refused(Refusal::Collected(self.versions.horizon())));
         }
         self.observe(timestamp, limits)?;
-        self.holds.renew(timestamp, id, lease).map_err(Reply::Refused)
+        self.holds.renew(timestamp, (id, scope), lease).map(|()| Reply::Done).map_err(Reply::Refused)
     }
 
     /// Checks that the primary may decide the attempt. A name from the future is rejected without a record: evicting such a record later
@@ -310,7 +325,7 @@ impl StateMachine for Tablet {
         command.step.version()
     }
 
-    snapshot_with_serde!(0 => Tablet0, 1 => Self);
+    snapshot_with_serde!(0 => Tablet0, 1 => Tablet1, 2 => Self);
 }
 
 impl Queryable for Tablet {
@@ -364,6 +379,13 @@ impl Partition for Tablet {
 
     fn stuck_locks(&self, now: LogTime) -> u64 {
         self.status(now).stuck_locks
+    }
+
+    fn impediments(&self, now: LogTime) -> Vec<Impediment> {
+        let alarms = self.alarms.iter().filter(|(_, lease)| !lease.is_expired(now));
+        let loading = self.is_loading().then_some(Impediment::Restoring);
+        let exhausted = self.holds.are_exhausted(now).then_some(Impediment::HoldsExhausted);
+        alarms.map(|(host, _)| Impediment::Full(*host)).chain(loading).chain(exhausted).collect()
     }
 
     fn split_off(&mut self, at: &[u8]) -> Self {

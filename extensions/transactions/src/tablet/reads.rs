@@ -1,10 +1,11 @@
 //! A tablet's responses to reads of keys and scans of ranges.
 
 use bytes::Bytes;
+use quorate_partitions::KeyRange;
 
 use crate::mutation::mutated;
 use crate::protocol::{Answer, PAGE_BYTES_MAX, PAGE_ROWS_MAX, Page, Row, ScanQuery};
-use crate::range::successor;
+use crate::range::{covers, successor};
 use crate::tablet::Tablet;
 use crate::time::HybridTime;
 
@@ -12,8 +13,13 @@ use crate::time::HybridTime;
 const VISITED_KEYS_MAX: usize = 4 * PAGE_ROWS_MAX;
 
 impl Tablet {
-    /// Returns the timestamp to read at, or the response if the tablet cannot serve the read. `None` reads the newest versions.
-    fn readable(&self, timestamp: Option<HybridTime>) -> Result<HybridTime, Answer> {
+    /// Returns the timestamp to read at, or the response if the tablet cannot serve the read. `None` reads the newest versions. `fits` tells
+    /// whether the range of a hold has all keys of the read.
+    fn readable(
+        &self,
+        timestamp: Option<HybridTime>,
+        fits: impl Fn(&KeyRange) -> bool,
+    ) -> Result<HybridTime, Answer> {
         if self.is_loading() {
             return Err(Answer::Loading);
         }
@@ -23,15 +29,15 @@ impl Tablet {
             return Err(Answer::Open);
         }
         let timestamp = timestamp.unwrap_or(HybridTime::MAX);
-        if self.is_collected(timestamp) {
+        if self.is_collected(timestamp, fits) {
             Err(Answer::Collected(self.versions.horizon()))
         } else {
             Ok(timestamp)
         }
     }
 
-    pub(super) fn is_collected(&self, timestamp: HybridTime) -> bool {
-        timestamp < self.versions.horizon() && !self.holds.contains(timestamp)
+    pub(super) fn is_collected(&self, timestamp: HybridTime, fits: impl Fn(&KeyRange) -> bool) -> bool {
+        timestamp < self.versions.horizon() && !self.holds.covers(timestamp, fits)
     }
 
     fn row(&self, key: Bytes, timestamp: HybridTime) -> Row {
@@ -44,7 +50,7 @@ impl Tablet {
     }
 
     pub(super) fn read(&self, keys: Vec<Bytes>, timestamp: Option<HybridTime>) -> Result<Answer, Answer> {
-        let timestamp = self.readable(timestamp)?;
+        let timestamp = self.readable(timestamp, |held| keys.iter().all(|key| held.contains(key)))?;
         let rows = keys.into_iter().map(|key| self.row(key, timestamp)).collect();
         Ok(Answer::Rows { closed: self.clock.last(), rows })
     }
@@ -52,7 +58,8 @@ impl Tablet {
     /// Returns the first rows of a range that have a value or a prepared write.
     pub(super) fn scan(&self, query: ScanQuery) -> Result<Answer, Answer> {
         let ScanQuery { part, moment, rows_max, only_intents } = query;
-        let (timestamp, rows_max) = (self.readable(moment)?, (rows_max as usize).clamp(1, PAGE_ROWS_MAX));
+        let timestamp = self.readable(moment, |held| covers(held, &part.range))?;
+        let rows_max = (rows_max as usize).clamp(1, PAGE_ROWS_MAX);
         let next_key = |from: &Bytes| {
             let mut locked = self.locks.next_key(from);
             if mutated("scan/prepared-insert-missed") {

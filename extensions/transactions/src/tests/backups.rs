@@ -11,7 +11,7 @@ use quorate_partitions::backup::{Error, Reader, Record, Restored, Summary};
 use testkit::hosts::Process;
 use tokio::io::{AsyncReadExt, duplex};
 
-use super::clients::{ClientState, KEYS, Plan, key, lists_of_entries};
+use super::clients::{ClientState, Failure, KEYS, Plan, key, lists_of_entries};
 use super::history::{Lists, Operation, Response, Violation};
 use super::world::{App, Backend, HOSTS, Scenario, World};
 use super::{more_seeds, scenario};
@@ -143,6 +143,9 @@ fn restore_interrupted_serves_nothing_and_keeps_data_when_repeated() {
         let interrupted = restore(&mut target, &summary, &bytes[..bytes.len() - 1]);
         assert!(matches!(interrupted, Err(Error::Incomplete { .. })), "{interrupted:?}");
         assert!(matches!(target.read(3, [0]), Err(crate::Error::Unavailable { .. })));
+        let problems =
+            target.on(3, async |app| app.partitions.unwrap().admin().report().await.unwrap().problems());
+        assert!(problems.iter().any(|problem| problem.subject == "restore"), "{problems:?}");
         assert_eq!(restore(&mut target, &summary, &bytes).unwrap(), Restored::Now);
         assert_eq!(target.read(3, 0..KEYS).unwrap(), lists_in(&bytes));
         assert_eq!(target.on(2, async |app| app.partitions.unwrap().map().partitions().len()), 4);
@@ -152,6 +155,27 @@ fn restore_interrupted_serves_nothing_and_keeps_data_when_repeated() {
         assert_eq!(restore(&mut target, &summary, &bytes).unwrap(), Restored::Earlier);
         assert!(target.read(3, 0..KEYS).unwrap().values().all(|list| *list == [1, 3]));
     }
+}
+
+/// The clients keep their names, whether the transactions have committed, failed or were cancelled.
+#[test]
+pub(super) fn names_of_earlier_clients_commit_nothing_after_restore() {
+    let mut source = World::new(Scenario::new(Backend::Raft, 4));
+    source.start_clients(8);
+    source.run_with_faults(3);
+    source.finish_and_check().unwrap();
+    let backup = source.sim.call(1, async |app, process| take(&app, &process, Duration::ZERO).await);
+    let ((summary, bytes), mut target) =
+        (backup.unwrap().unwrap(), World::new(Scenario::new(Backend::Raft, 5)));
+    restore(&mut target, &summary, &bytes).unwrap();
+    let names = source.shared_state.lock().unwrap().names.clone();
+    assert!(!names.is_empty());
+    for (name, plan) in names.into_iter().rev().take(20) {
+        let outcome =
+            target.on(1, move |app| Plan { fails_if_odd: false, ..plan }.run(app.table, Some(name)));
+        assert!(matches!(outcome, Err(Failure::Table(crate::Error::Forgotten { .. }))), "{outcome:?}");
+    }
+    assert_eq!(target.read(3, 0..KEYS).unwrap(), lists_in(&bytes));
 }
 
 #[test]

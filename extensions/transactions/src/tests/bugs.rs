@@ -43,13 +43,14 @@ const ON_THE_MODEL: [Bug; 28] = [
 ];
 
 /// Bugs that random runs rarely expose, each with a test that does.
-const IN_SCRIPTS: [(&str, fn()); 35] = [
+const IN_SCRIPTS: [(&str, fn()); 36] = [
     ("backup/history-not-held", super::backups::backup_slower_than_history_retention_is_consistent),
     ("backup/page-at-current-time", super::backups::backup_slower_than_history_retention_is_consistent),
     ("coordinator/lagging-replica-awaited", lagging::stale_lock_on_lagging_replica_blocks_no_transaction),
     ("coordinator/settled-by-the-first", scripted::acknowledged_commit_is_visible_in_every_partition),
     ("coordinator/unfinished-commit-missed", scripted::acknowledged_commit_is_visible_in_every_partition),
     ("holds/not-renewed", scans::hold_outlasts_history_and_its_lease_until_its_host_dies),
+    ("load/names-not-expired", super::backups::names_of_earlier_clients_commit_nothing_after_restore),
     ("maintenance/budget-ignored", memory::history_and_outcomes_stay_within_host_budget_after_splits),
     ("recovery/survivor-ignored", lock_recovery::lost_primary_dry_run_names_risk_and_resolution_frees_keys),
     ("split/range-locks-lost", tablet::range_lock_rejects_inserts_in_both_halves_of_a_split),

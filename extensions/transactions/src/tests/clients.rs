@@ -98,7 +98,7 @@ pub(super) async fn read_lists(
 pub(super) struct ClientState {
     pub(super) history: History,
     /// Named transactions that clients may retry.
-    names: Vec<(TransactionName, Plan)>,
+    pub(super) names: Vec<(TransactionName, Plan)>,
     timestamps: Vec<HybridTime>,
     pub(super) is_over: bool,
 }

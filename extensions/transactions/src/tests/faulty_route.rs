@@ -92,7 +92,7 @@ impl Mechanism {
             (Self::RangeLock, Step::PrepareIf { conditions, .. }) => !conditions.ranges.is_empty(),
             (Self::InheritedValue, Step::CommitIf { conditions, .. }) => !conditions.values.is_empty(),
             (Self::TicketInPrepare, Step::PrepareIf { conditions, .. }) => !conditions.tickets.is_empty(),
-            (Self::TicketExpiry, Step::ExpireTickets { .. }) | (Self::Hold, Step::Hold { .. }) => true,
+            (Self::TicketExpiry, Step::ExpireTickets { .. }) | (Self::Hold, Step::ScopedHold { .. }) => true,
             (Self::Trim, _) => limits.history_bytes_max < TableConfig::default().history_bytes_max,
             _ => false,
         }

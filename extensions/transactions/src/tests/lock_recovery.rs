@@ -50,6 +50,9 @@ pub(super) fn lost_primary_dry_run_names_risk_and_resolution_frees_keys() {
     assert_eq!(decisions(&plan), expected);
     assert!(plan.to_string().ends_with("locks to resolve: 2; may lose atomicity: 1"), "{plan}");
     assert!(plan.to_string().contains("count only the transactions that still hold locks"), "{plan}");
+    let survivor = plan.complete_until.unwrap();
+    assert!(plan.to_string().contains(&format!("any transaction after timestamp {survivor} (")), "{plan}");
+    assert!(survivor > list.locks[0].holder.created_at, "the survivor has the first commit");
     assert_eq!(world.statuses().iter().map(|status| status.stuck_locks).sum::<u64>(), 2);
     assert!(matches!(world.read(4, [10]), Err(Error::Unavailable { .. })));
 

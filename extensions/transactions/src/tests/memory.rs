@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use consensus_api::{NodeId, Raw};
+use quorate_partitions::KeyRange;
 
 use super::clients::{KEYS, key};
 use super::scripted::{SECOND, world};
@@ -63,6 +64,26 @@ fn full_host_rejects_growth_until_data_is_deleted_or_host_is_gone() {
     world.sim.kill(3);
     world.sim.run_for(config.lease() + SECOND / 4);
     assert_eq!(put(&mut world, key(8), 2), Ok(()));
+}
+
+#[test]
+fn reader_whose_hold_would_fill_host_loses_hold_and_writes_continue() {
+    let mut world = world(Backend::Model);
+    let (model, config) = (world.model.clone(), world.scenario.config());
+    let limited = config.clone().seed(Some(1)).host_data_bytes_max(Some(10 << 10));
+    world.sim.spawn(3, async move |_, process| {
+        let route = Box::new(model.route(&process).on_host(NodeId(5)));
+        let _table = Table::start(route, Arc::new(process.clock()), limited);
+        std::future::pending::<()>().await;
+    });
+    put(&mut world, key(0), 6 << 10).unwrap();
+    let hold = world.on(2, async |app| app.table.hold(KeyRange::all()).await.unwrap());
+    put(&mut world, key(0), 6 << 10).unwrap();
+    world.sim.run_for(config.lease() * 2);
+    assert_eq!(put(&mut world, key(8), 2), Ok(()));
+    let mut scan = hold.scan();
+    let page = world.on(2, async move |_| scan.next_page().await.map(drop));
+    assert!(matches!(page, Err(Error::Collected { .. })), "{page:?}");
 }
 
 #[test]

@@ -248,7 +248,7 @@ async fn remote_resolution_of_locks_needs_permission_to_administer() {
     let lock =
         LockInfo { key, key_count: 1, holder, primary, age, is_stuck: true, is_stale: false, attempt: 0 };
     let locks = vec![PlannedLock { lock, decision: LockDecision::Unknown, may_lose_atomicity: true }];
-    let plan = LockPlan { locks, is_truncated: false, stale: Vec::new(), unreachable: Vec::new() };
+    let plan = LockPlan { locks, ..LockPlan::default() };
     let error = writer.resolve_locks(&plan).await.unwrap_err();
     assert!(error.to_string().contains("may write, not administer"), "{error}");
     assert_eq!(connect(&members, Permission::Administer).await.resolve_locks(&plan).await, Ok(1));

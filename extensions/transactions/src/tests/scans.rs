@@ -13,6 +13,8 @@ use testkit::Random;
 use super::clients::scan_all;
 use super::scripted::{SECOND, world};
 use super::world::{Backend, Scenario, World};
+use crate::HistoryHold;
+use crate::protocol::HoldScope;
 use crate::{Entry, Error, HybridTime, TRANSACTION_KEYS_MAX, Table, Transaction};
 
 fn raw(entries: Vec<Entry>) -> Vec<(Key, Bytes)> {
@@ -205,7 +207,7 @@ pub(super) fn hold_outlasts_history_and_its_lease_until_its_host_dies() {
 }
 
 #[test]
-fn holds_are_limited_and_dropped_hold_frees_its_place() {
+fn holds_are_limited_with_places_for_backups_and_dropped_hold_frees_its_place() {
     world(Backend::Model)
         .sim
         .call(1, async |app, process| {
@@ -214,6 +216,10 @@ fn holds_are_limited_and_dropped_hold_frees_its_place() {
                 holds.push(app.table.hold(KeyRange::all()).await.unwrap());
             }
             assert!(matches!(app.table.hold(KeyRange::all()).await, Err(Error::Refused { .. })));
+            let backup = HoldScope { range: KeyRange::all(), is_backup: true };
+            let acquire = || HistoryHold::acquire(app.table.coordinator(), backup.clone());
+            let _backups = [acquire().await.unwrap(), acquire().await.unwrap()];
+            assert!(matches!(acquire().await, Err(Error::Refused { .. })));
             holds.pop();
             process.sleep(Duration::from_millis(100)).await;
             app.table.hold(KeyRange::all()).await.unwrap().release().await;

@@ -217,6 +217,7 @@ impl Model {
             writes_per_second: 0.0,
             reads_per_second: 0.0,
             stuck_locks: 0,
+            impediments: Vec::new(),
         });
         Report {
             reporter: NodeId(1),

@@ -19,11 +19,17 @@ use crate::{DiskPartition, Key, KeyRange, Page, Partition};
 const ROWS: TableDefinition<&[u8], Vec<u64>> = TableDefinition::new("rows");
 const RECORDS: TableDefinition<u32, &[u8]> = TableDefinition::new("records");
 
+/// The key that no page can hold while the key has exactly one value.
+pub(crate) const OVERSIZED_KEY: &str = "o-oversized";
+
 #[derive(Serialize, Deserialize)]
 pub(crate) enum DiskCommand {
     Append(Append),
     Insert(Rows),
     Delete(KeyRange),
+    /// Stands for a page above the size limit of the encoding.
+    #[serde(skip)]
+    Oversized,
 }
 
 pub(crate) struct DiskTable {
@@ -76,6 +82,7 @@ fn execute(transaction: &WriteTransaction, command: DiskCommand) -> Result<usize
             rows.iter().try_for_each(|(key, values)| table.insert(key.as_ref(), values).map(drop))?;
         }
         DiskCommand::Delete(range) => table.retain_in(range.as_bounds(), |_, _| false)?,
+        DiskCommand::Oversized => unreachable!("the command cannot be encoded"),
     }
     Ok(position.unwrap_or(0))
 }
@@ -145,6 +152,9 @@ impl DiskPartition for DiskTable {
             page.insert(key, values);
         }
         let next = rest.into_keys().next();
+        if page.get(OVERSIZED_KEY.as_bytes()).is_some_and(|values| values.len() == 1) {
+            return Ok(Some(Page { command: DiskCommand::Oversized, next }));
+        }
         Ok((!page.is_empty()).then(|| Page { command: DiskCommand::Insert(page), next }))
     }
 

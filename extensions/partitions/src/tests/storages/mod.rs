@@ -1,6 +1,7 @@
 //! Simulations of exactly-once commands, splits, exports and imports, with the table in memory and in redb. Each script returns the violated
 //! properties, so that `bugs` can run it too.
 
+mod abandoned_splits;
 mod cluster;
 mod database;
 pub(crate) mod disk_table;
