@@ -362,6 +362,8 @@ impl Agent {
                 let outbox = self.bootstrap.receive(machine, message, self.rng.random());
                 self.send(now, outbox, Some((machine, from)));
             }
+            // The sender takes this machine for a member of its own cluster that previously had this address.
+            Datagram::Join(request) if self.gossip.is_foreign_machine(request.machine) => {}
             Datagram::Join(request) => {
                 let last_node = request.last_node.max(self.state.last_node);
                 self.requests.push((from, JoinRequest { last_node, ..request }));

@@ -365,6 +365,11 @@ impl Gossip {
         }
     }
 
+    /// Returns true if `machine` is known to belong to another cluster with the same name.
+    pub(crate) fn is_foreign_machine(&self, machine: MachineId) -> bool {
+        self.records.get(machine).is_some_and(|record| self.is_foreign(record))
+    }
+
     fn is_foreign(&self, record: &Record) -> bool {
         record
             .cluster

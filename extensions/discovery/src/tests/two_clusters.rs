@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 use crate::agent::{Agent, Location};
 use crate::autopilot::Policy;
 use crate::bootstrap::{InitialMembers, Message};
-use crate::datagram::{Datagram, JoinOutcome};
+use crate::datagram::{Datagram, JoinOutcome, JoinRequest};
 use crate::gossip::GossipMessage;
 use crate::machine::MachineId;
 use crate::profile::Profile;
@@ -53,4 +53,10 @@ fn machine_with_cluster_id_ignores_members_of_other_cluster() {
     let added = Datagram::Joined { machine: me, outcome: JoinOutcome::Added { node: 2, peers: Vec::new() } };
     agent.receive(Duration::from_millis(1500), ours.endpoint, added);
     assert_eq!(agent.assignment().unwrap().peers[0].1, ours.address);
+
+    for machine in [MachineId(2), MachineId(3)] {
+        let request = JoinRequest { machine, node: None, address: String::new(), last_node: 0 };
+        agent.receive(Duration::from_millis(1500), endpoint(2), Datagram::Join(request));
+    }
+    assert!(agent.take_requests().iter().map(|(_, request)| request.machine).eq([MachineId(3)]));
 }
