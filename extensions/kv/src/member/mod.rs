@@ -238,7 +238,8 @@ impl Member {
             .transport(self.credentials.secure(self.peer_listener.with_peers(self.id, self.peers)));
         let builder = if self.joins { builder.join() } else { builder };
         let lease_drift_ppm_max = self.common.lease_drift_ppm;
-        match self.common.engine {
+        let is_new = builder.engine_of_log()?.is_none();
+        match self.common.engine.or(EngineChoice::default_of_features().filter(|_| is_new)) {
             None => builder.start(),
             #[cfg(feature = "__raft")]
             Some(EngineChoice::Raft) => {

@@ -23,10 +23,17 @@ pub(crate) enum EngineChoice {
     Paxos,
 }
 
+impl EngineChoice {
+    /// Returns the engine of a new log. The library's default would follow the features that other crates of the same build enable.
+    pub(crate) fn default_of_features() -> Option<Self> {
+        Self::value_variants().last().copied()
+    }
+}
+
 /// The options that apply to every member, whether it runs alone or in a 3-node process.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct MemberOptions {
-    /// The consensus engine. By default the default engine of the enabled features.
+    /// The consensus engine. By default the engine of the log, or for a new log the last of the possible values.
     #[arg(long, value_enum, ignore_case = true)]
     pub engine: Option<EngineChoice>,
     /// Lets a leader serve queries at the read level LEASE locally. The value bounds the clock drift between any 2 members, in parts per
