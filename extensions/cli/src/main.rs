@@ -3,6 +3,7 @@
 mod backup;
 mod bench;
 mod change;
+mod compare;
 mod credentials;
 mod failure;
 mod groups;
@@ -36,7 +37,7 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 const CLEAR: &str = "\x1b[2J\x1b[H";
 /// clap's exit code for an invalid command line.
 const USAGE_EXIT_CODE: u8 = 2;
-/// The exit code of `status --check` for a cluster that serves, but has a problem.
+/// The exit code of `status --check` and of `compare` for a cluster that serves, but has a problem.
 const PROBLEM_EXIT_CODE: i32 = 3;
 
 #[tokio::main(flavor = "current_thread")]
@@ -119,6 +120,12 @@ async fn run_on_cluster(options: &Options) -> Result<(), Failure> {
         },
         Command::Wait(settings) => Ok(wait::run(&endpoints, &credentials, settings, options).await?),
         Command::Bench(settings) => Ok(bench::run(&endpoints, client, settings, options).await?),
+        Command::Compare => {
+            if !compare::run(&endpoints, &credentials, options).await? {
+                std::process::exit(PROBLEM_EXIT_CODE);
+            }
+            Ok(())
+        }
         Command::Groups => Ok(groups::show(&admin.groups().await, options)?),
         Command::Members => {
             let members = admin.members().await.map_err(|error| error.to_string())?;

@@ -153,6 +153,8 @@ pub(crate) enum Command {
         #[arg(value_parser = node_id)]
         id: Option<NodeId>,
     },
+    /// Compare the states of all replicas while the cluster serves, and exit with 3 if they differ. Without --group, compare every group
+    Compare,
     /// Take a snapshot on the first node that responds
     Snapshot,
     /// Write a backup of the state to a file, while the cluster keeps serving

@@ -1,6 +1,6 @@
 //! [`ClusterSurvey`]: asks the endpoints for their health checks, and finds the members that the endpoints do not reach.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -113,6 +113,17 @@ impl ClusterSurvey {
         self.endpoints.iter().filter_map(|(_, state)| state.as_ref().ok()).chain(&self.found)
     }
 
+    /// Returns the known client addresses of the nodes of the observer's cluster. An endpoint has precedence over a reported address.
+    pub(crate) fn addresses(&self) -> BTreeMap<NodeId, String> {
+        let Some(health) = &self.health else { return BTreeMap::new() };
+        let reported = health.members.iter().filter_map(|it| Some((it.node, client_address(it)?)));
+        let named = self.endpoints.iter().filter_map(|(address, state)| {
+            let own = state.as_ref().ok().filter(|it| it.health.cluster_id == health.cluster_id)?;
+            Some((own.status.node, address.as_str()))
+        });
+        reported.chain(named).map(|(node, address)| (node, address.to_owned())).collect()
+    }
+
     /// Returns the node whose view [`health`](Self::health) is based on.
     pub(crate) fn observer(&self) -> Option<&NodeState> {
         let health = self.health.as_ref()?;
@@ -138,8 +149,13 @@ impl ClusterSurvey {
 
 /// Formats an endpoint's error, prefixed with the endpoint unless the error names it already.
 pub(crate) fn endpoint_error(endpoint: &str, error: &str) -> String {
-    let error = error.strip_suffix("; it did not happen").unwrap_or(error);
+    let error = without_outcome(error);
     if error.contains(endpoint) { error.to_owned() } else { format!("{endpoint}: {error}") }
+}
+
+/// Removes the statement about the effect from the error of a request that changes nothing.
+pub(crate) fn without_outcome(error: &str) -> &str {
+    error.strip_suffix("; it did not happen").unwrap_or(error)
 }
 
 /// Returns the client address of a member. A loopback address of another machine would address this machine, so it is omitted.

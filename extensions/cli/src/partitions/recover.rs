@@ -148,7 +148,13 @@ fn lock_plan_json(plan: &LockPlan) -> Value {
         json["may_lose_atomicity"] = planned.may_lose_atomicity.into();
         json
     });
-    json!({ "locks": locks.collect::<Value>(), "is_truncated": plan.is_truncated, "stale": spans_json(&plan.stale), "unreachable": spans_json(&plan.unreachable) })
+    json!({
+        "locks": locks.collect::<Value>(),
+        "is_truncated": plan.is_truncated,
+        "stale": spans_json(&plan.stale),
+        "unreachable": spans_json(&plan.unreachable),
+        "complete_until": plan.complete_until.map(|timestamp| timestamp.to_string()),
+    })
 }
 
 fn recovery_json(plan: &RecoveryPlan) -> Value {

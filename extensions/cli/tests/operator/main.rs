@@ -4,10 +4,12 @@
 
 mod bench;
 mod changes;
+mod compare;
 mod files;
 mod groups;
 mod json;
 mod listeners;
+mod matrix;
 mod offline;
 mod partitions;
 mod problems;

@@ -1,0 +1,198 @@
+//! The command `compare`: compares the replicas of each group at one log position, and names those that differ.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate::admin::AdminClient;
+use quorate::client::ClientCredentials;
+use quorate::host::GroupId;
+use quorate::{Index, NodeId};
+use quorate_partitions::is_log_of_recovered_map;
+use serde_json::{Value, json};
+
+use crate::options::Options;
+use crate::print;
+use crate::survey::{ClusterSurvey, without_outcome};
+use crate::text::{number, printable};
+
+const REMEDY: &str = "Find the cause first: `apply` may depend on a clock, on randomness or on hash order. Then remove each member that is \
+                      wrong, and add it again with empty directories.\n";
+
+/// The result of comparing the replicas of a group.
+#[derive(Default)]
+struct Comparison {
+    /// The compared position. `None` if no replica has a digest.
+    index: Option<Index>,
+    /// The members with each digest.
+    by_digest: BTreeMap<u128, Vec<NodeId>>,
+    /// The members without a digest, each with the cause.
+    missing: BTreeMap<NodeId, String>,
+    /// The reason why no replica was compared.
+    error: Option<String>,
+}
+
+impl Comparison {
+    /// Compares the members of `group`. `addresses` has the known client addresses.
+    async fn run(
+        group: GroupId,
+        addresses: &BTreeMap<NodeId, String>,
+        connect: impl Fn(&[&str]) -> AdminClient,
+    ) -> Result<Self, quorate::Error> {
+        let client = |addresses: Vec<&str>| connect(&addresses).in_group(group);
+        let members = client(addresses.values().map(String::as_str).collect()).members().await?;
+        let (asked, silent): (Vec<_>, Vec<_>) = members.members().partition(|it| addresses.contains_key(it));
+        let cause = "it does not respond, or its client address is unknown; name it with --endpoint";
+        let mut comparison = Self {
+            missing: silent.into_iter().map(|node| (node, cause.to_owned())).collect(),
+            ..Self::default()
+        };
+        let admin = client(asked.iter().map(|node| addresses[node].as_str()).collect());
+        for (node, (_, digest)) in asked.into_iter().zip(admin.digests().await?) {
+            match digest {
+                Ok(digest) => {
+                    comparison.index = Some(digest.index);
+                    comparison.by_digest.entry(digest.digest).or_default().push(digest.node);
+                }
+                Err(error) => {
+                    comparison.missing.insert(node, without_outcome(&error.to_string()).to_owned());
+                }
+            }
+        }
+        Ok(comparison)
+    }
+
+    fn has_diverged(&self) -> bool {
+        self.by_digest.len() > 1
+    }
+
+    fn is_complete(&self) -> bool {
+        self.error.is_none() && self.missing.is_empty()
+    }
+
+    /// Returns the members that differ from most other members. Without such a majority, these are all compared members.
+    fn differing(&self) -> BTreeSet<NodeId> {
+        let compared: usize = self.by_digest.values().map(Vec::len).sum();
+        self.by_digest.values().filter(|nodes| 2 * nodes.len() <= compared).flatten().copied().collect()
+    }
+
+    fn lines(&self) -> Vec<String> {
+        let entry = number(self.index.unwrap_or_default().0);
+        let mut classes: Vec<&Vec<NodeId>> = self.by_digest.values().collect();
+        classes.sort_by_key(|nodes| (std::cmp::Reverse(nodes.len()), nodes.first()));
+        let verdict = match &classes[..] {
+            [] => None,
+            [only] if only.len() == 1 => Some(format!("Only {} has a digest at entry {entry}.", named(only))),
+            [all] => Some(format!("The states of {} are equal at entry {entry}.", named(all))),
+            [most, others @ ..] => {
+                let others: Vec<String> = others.iter().map(|nodes| named(nodes)).collect();
+                let others = others.join(", and on ");
+                Some(format!(
+                    "DIVERGED at entry {entry}: the state on {} differs from that on {others}.",
+                    named(most)
+                ))
+            }
+        };
+        let missing =
+            self.missing.iter().map(|(node, cause)| format!("Node {node} was not compared: {cause}"));
+        let error = self.error.iter().map(|cause| format!("No replica was compared: {cause}"));
+        verdict.into_iter().chain(missing).chain(error).collect()
+    }
+
+    fn json(&self, group: GroupId) -> Value {
+        let digests = self.by_digest.iter().flat_map(|(digest, nodes)| {
+            nodes.iter().map(move |node| (node.to_string(), format!("{digest:032x}")))
+        });
+        let missing = self.missing.iter().map(|(node, cause)| (node.to_string(), cause));
+        json!({
+            "group": group.0,
+            "index": self.index.map(|index| index.0),
+            "digests": digests.collect::<BTreeMap<_, _>>(),
+            "differing": self.differing().iter().map(NodeId::to_string).collect::<Vec<_>>(),
+            "not_compared": missing.collect::<BTreeMap<_, _>>(),
+            "error": self.error,
+        })
+    }
+}
+
+/// Compares the selected group, or else all groups. Returns false if replicas have diverged. Otherwise fails if a replica was not compared.
+pub(crate) async fn run(
+    endpoints: &[&str],
+    credentials: &ClientCredentials,
+    options: &Options,
+) -> Result<bool, String> {
+    let survey = ClusterSurvey::run(endpoints, options, credentials).await;
+    let addresses = survey.addresses();
+    if addresses.is_empty() {
+        return Err(survey.errors().join("\n"));
+    }
+    let connect = |endpoints: &[&str]| options.admin(endpoints, credentials);
+    let (groups, unlisted) = match options.group {
+        Some(group) => (BTreeMap::from([(GroupId(group), addresses)]), None),
+        None => served_groups(&addresses, connect).await,
+    };
+    let names_groups = options.group.is_some() || groups.len() > 1;
+    let (mut has_diverged, mut is_complete) = (false, true);
+    for (group, addresses) in groups {
+        let comparison =
+            Comparison::run(group, &addresses, connect).await.unwrap_or_else(|error| Comparison {
+                error: Some(without_outcome(&error.to_string()).to_owned()),
+                ..Comparison::default()
+            });
+        has_diverged |= comparison.has_diverged();
+        is_complete &= comparison.is_complete();
+        if options.json {
+            print(&format!("{}\n", comparison.json(group)))?;
+            continue;
+        }
+        let prefix = if names_groups { format!("Group {group}: ") } else { String::new() };
+        comparison.lines().iter().try_for_each(|line| print(&format!("{prefix}{}\n", printable(line))))?;
+    }
+    if has_diverged && !options.json {
+        print(REMEDY)?;
+    }
+    if !has_diverged && !is_complete {
+        return Err("the comparison is incomplete".to_owned());
+    }
+    unlisted.filter(|_| !has_diverged).map_or(Ok(!has_diverged), Err)
+}
+
+/// Returns each group with the addresses of the hosts that have a log of that group. Also returns an error if a host has not listed its groups.
+async fn served_groups(
+    addresses: &BTreeMap<NodeId, String>,
+    connect: impl Fn(&[&str]) -> AdminClient,
+) -> (BTreeMap<GroupId, BTreeMap<NodeId, String>>, Option<String>) {
+    let admin = connect(&addresses.values().map(String::as_str).collect::<Vec<_>>());
+    let (mut groups, mut unlisted) = (BTreeMap::from([(GroupId::ZERO, addresses.clone())]), None);
+    for ((node, address), (_, list)) in addresses.iter().zip(admin.groups().await) {
+        let list = list.unwrap_or_else(|error| {
+            unlisted = Some(format!("node {node} has not listed its groups: {error}"));
+            Vec::new()
+        });
+        for status in list.iter().filter(|it| it.role.is_some() || !is_log_of_recovered_map(it.group)) {
+            groups.entry(status.group).or_default().insert(*node, address.clone());
+        }
+    }
+    (groups, unlisted)
+}
+
+fn named(nodes: &[NodeId]) -> String {
+    let ids: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
+    format!("node{} {}", if ids.len() == 1 { "" } else { "s" }, ids.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn comparison(classes: &[&[u64]]) -> Comparison {
+        let by_digest = (0..).zip(classes.iter().map(|nodes| nodes.iter().copied().map(NodeId).collect()));
+        Comparison { index: Some(Index(7)), by_digest: by_digest.collect(), ..Comparison::default() }
+    }
+
+    #[test]
+    fn differing_names_minority_or_all() {
+        let differing = |classes| comparison(classes).differing().iter().map(|it| it.0).collect::<Vec<_>>();
+        assert_eq!(differing(&[&[1, 2, 3]]), [0; 0]);
+        assert_eq!(differing(&[&[2], &[1, 3]]), [2]);
+        assert_eq!(differing(&[&[1, 2], &[3, 4]]), [1, 2, 3, 4]);
+    }
+}
