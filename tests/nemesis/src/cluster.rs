@@ -281,6 +281,15 @@ impl Cluster {
         Ok(fs::remove_dir_all(self.directory.join(data(id)))?)
     }
 
+    /// Makes a running member a process of an earlier cluster, which no fault and no client of this cluster reaches. `work` runs meanwhile.
+    /// Then the member is retired.
+    pub(crate) fn beside_former_member(&self, id: u64, work: impl FnOnce() -> Result<()>) -> Result<()> {
+        let former = lock(&self.members).remove(&id);
+        work()?;
+        drop(former);
+        self.retire(id)
+    }
+
     /// Collects the processes that have exited. Fails if an exit was not requested, or not clean.
     fn reap(&self) -> Result<()> {
         for (id, member) in lock(&self.members).iter_mut() {

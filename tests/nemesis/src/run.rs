@@ -11,7 +11,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::ValueEnum;
 use testkit::Random;
 
-use crate::cluster::{CLIENT_HOST, Cluster};
+use crate::cluster::{CLIENT_HOST, Cluster, TIMEOUT};
 use crate::faults::Fault;
 use crate::options::{Options, SystemName};
 use crate::systems::{self, Change, Operator, STALE_MEMBER};
@@ -94,7 +94,13 @@ impl Run<'_> {
 
     fn read_final_state(&self) {
         self.workloads.iter().for_each(|workload| self.guard(|| workload.read_final_state(self.cluster)));
+        self.guard(|| self.compare_replicas());
         self.guard(|| self.cluster.check_members());
+    }
+
+    fn compare_replicas(&self) -> Result<()> {
+        let compare = || self.cluster.quorate(&self.cluster.members(), "compare", TIMEOUT).map(drop);
+        if self.operator.can_compare() { self.cluster.retry("equal replicas", compare) } else { Ok(()) }
     }
 
     /// Runs `work`, unless the run has failed. An error or a panic fails the run.

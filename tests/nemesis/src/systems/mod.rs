@@ -80,6 +80,11 @@ pub(crate) trait Operator: Sync {
     /// Waits until every member serves and has its vote.
     fn wait_until_healthy(&self) -> Result<()>;
 
+    /// Returns true if the members have a client port on which `quorate compare` works.
+    fn can_compare(&self) -> bool {
+        true
+    }
+
     /// Destroys the majority of some groups, rebuilds these groups, and replaces the lost members. No client writes meanwhile, and the
     /// survivors have all entries, so nothing may be lost.
     fn recover_from_lost_majority(&self) -> Result<()> {

@@ -32,6 +32,8 @@ const PLANNER: &str = "--split-bytes 512 --balance-replicas";
 const BACKUP_FILE: &str = "backup";
 /// The time for which faults continue after a disk was lost. Then they pause until the cluster is healthy.
 const FAULTS_AFTER_LOSS: Duration = Duration::from_secs(4);
+/// The time in which a host of the earlier cluster accepts the new hosts, and exchanges frames with them.
+const CONTACT_WITH_FORMER_HOST: Duration = Duration::from_secs(3);
 
 /// A program that runs hosts. All such programs have the same options for the ID, the directory, the addresses and the engine.
 #[derive(Clone, Copy)]
@@ -319,11 +321,22 @@ impl<S: Partition> Operator for Hosts<'_, S> {
         let (cluster, (_, first)) = (self.cluster, oldest_and_successor(self.cluster)?);
         let hosts: Vec<_> = (first..first + RESTORED_HOSTS).collect();
         cluster.announce(format_args!("restoring the last backup onto the new hosts {hosts:?}"));
-        cluster.members().into_iter().try_for_each(|id| cluster.retire(id))?;
-        cluster.install(hosts.clone(), |id| self.command_line(id, &hosts, ""))?;
+        let former = first - 1;
+        cluster.beside_former_member(former, || {
+            cluster.members().into_iter().try_for_each(|id| cluster.retire(id))?;
+            cluster.install(hosts.clone(), |id| self.command_line(id, &hosts, ""))?;
+            self.wait_until_healthy()?;
+            cluster.quorate(&hosts, &format!("partitions restore {BACKUP_FILE}"), TIMEOUT)?;
+            cluster.announce(format_args!("adding host {former}, which still runs on its old directory"));
+            self.run(&format!("add-host {former} {}", address(former, PEER_PORT)))?;
+            sleep(CONTACT_WITH_FORMER_HOST);
+            cluster.kill(&hosts)?;
+            hosts.iter().try_for_each(|id| cluster.start(*id))?;
+            sleep(CONTACT_WITH_FORMER_HOST);
+            Ok(())
+        })?;
+        self.start_joining(former)?;
         self.wait_until_healthy()?;
-        cluster.quorate(&hosts, &format!("partitions restore {BACKUP_FILE}"), TIMEOUT)?;
-        self.restart_all()?;
         Ok(Some(time))
     }
 }

@@ -2,10 +2,10 @@
 
 use std::fs;
 use std::ops::Range;
-use std::sync::Mutex;
+use std::sync::{Mutex, OnceLock};
 use std::time::Instant;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use quorate_partitions::KeyRange;
 use quorate_transactions::{Error, Table, Tablet, Transaction, TransactionName};
 
@@ -21,6 +21,8 @@ pub(super) struct Transfers<'a> {
     pub(super) hosts: Hosts<'a, Tablet>,
     ledger: Mutex<Ledger>,
     successes: Successes,
+    /// The first transfer with a result, with its client and its name. Every backup has that transfer.
+    first: OnceLock<(Table, TransactionName, Transfer)>,
 }
 
 /// Returns the key of an account, as `examples/bank` names it.
@@ -80,7 +82,7 @@ async fn scan(table: &Table) -> Result<Vec<u64>> {
 
 impl<'a> Transfers<'a> {
     pub(super) fn new(hosts: Hosts<'a, Tablet>) -> Self {
-        Self { hosts, ledger: Mutex::default(), successes: Successes::default() }
+        Self { hosts, ledger: Mutex::default(), successes: Successes::default(), first: OnceLock::new() }
     }
 
     fn table(&self) -> Result<Table> {
@@ -100,6 +102,7 @@ impl<'a> Transfers<'a> {
                 last.result = Some((Instant::now(), result.1));
             }
             self.successes.count(true);
+            self.first.get_or_init(|| (table.clone(), name.clone(), transfer.clone()));
             // A client whose response was lost sends its request again.
             if random.one_in(4)
                 && let Ok(again) = runtime.block_on(execute(&table, &name, teller, &transfer))
@@ -131,6 +134,24 @@ impl<'a> Transfers<'a> {
             }
             Err(error.into())
         })
+    }
+
+    /// Repeats the first transfer in the restored cluster. Neither its old client nor its old name may commit anything there.
+    fn repeat_first_transfer(&self) -> Result<()> {
+        let (old_client, name, transfer) = self.first.get().context("no transfer has a result")?;
+        let Hosts { cluster, runtime, .. } = &self.hosts;
+        let table = self.table()?;
+        cluster.retry("the refusal of a name from before the restore", || {
+            match runtime.block_on(execute(&table, name, 0, transfer)) {
+                Err(Error::Forgotten { .. }) => Ok(Ok(())),
+                Ok(result) => Ok(Err(anyhow!("{name} has committed again after the restore: {result:?}"))),
+                Err(error) => Err(error.into()),
+            }
+        })??;
+        let new_name = old_client.name(account(transfer.from));
+        let outcome = runtime.block_on(execute(old_client, &new_name, 0, transfer));
+        ensure!(outcome.is_err(), "a client of the earlier cluster has written to the restored cluster");
+        Ok(())
     }
 
     /// Reads all counters and balances, and records them. `time` replaces the time of the read.
@@ -195,6 +216,7 @@ impl Workload for Transfers<'_> {
     }
 
     fn read_backup(&self, cluster: &Cluster, time: &Range<Instant>) -> Result<()> {
+        self.repeat_first_transfer()?;
         self.audit_in_all_ways(Some(time))?;
         cluster.retry("a transfer in the restored cluster", || self.hosts.bank("transfer 0 1 1")).map(drop)
     }

@@ -186,6 +186,10 @@ impl System for Etcd<'_> {
 }
 
 impl Operator for Etcd<'_> {
+    fn can_compare(&self) -> bool {
+        false
+    }
+
     fn leader(&self) -> Option<u64> {
         self.cluster.members().into_iter().find(|id| {
             let status = Gateway(*id).call("maintenance/status", &json!({}), LEADER_TIMEOUT);
