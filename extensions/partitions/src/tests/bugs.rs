@@ -48,7 +48,7 @@ const BUGS: &[Bug] = &[
     ("gossip/serves-before-asking", properties::FENCED, || recovery::returning_hosts(Raft)),
     ("rpc/any-lineage", properties::FENCED, || old_disks::moved_cluster(Raft)),
     ("rpc/any-lineage", properties::FENCED, || old_disks::recovered_cluster(Raft)),
-    ("rpc/any-lineage", properties::FENCED, || old_disks::random_restore(Raft, 0)),
+    ("rpc/any-lineage", properties::FENCED, || old_disks::random_restore(Raft, 1)),
     ("recovery/least-advanced-survivor", properties::SURVIVES, || recovery::two_survivors(Raft)),
     ("recovery/stale-ranges-trusted", properties::CONVERGES, || recovery::map_without_split(Raft)),
     ("recovery/unknown-group-dropped", properties::ONCE, || recovery::map_without_split(Raft)),
