@@ -11,7 +11,7 @@ use crate::handle::Partitions;
 use crate::key::Key;
 use crate::map::Map;
 use crate::map::change::Change;
-use crate::map::placement::Placement;
+use crate::map::placement::{Placement, Stage};
 use crate::map::plan::Move;
 use crate::partition::Partition;
 use crate::planner::plan::Plan;
@@ -140,6 +140,13 @@ impl<S: Partition> Partitions<S> {
             let hosts = placement.map_or(&[][..], Placement::hosts);
             if !partition.is_some_and(|it| it.span.cut(at).is_some() && it.split.is_none()) {
                 return Ok(hosts.to_vec());
+            }
+            // A group serves shortly before the map records that, and the map refuses a split until then.
+            if placement.is_some_and(|it| it.stage == Stage::Opening) {
+                context.map_where(deadline, |newer| newer.epoch() > map.epoch()).await?;
+                if context.clock.now() < deadline {
+                    continue;
+                }
             }
             let reachable = context.hosts_where(hosts, GroupId::ZERO, |_| true).await;
             let Some(unreachable) = hosts.iter().find(|host| !reachable.contains(host)) else {

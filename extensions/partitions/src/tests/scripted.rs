@@ -15,7 +15,7 @@ use super::world::TestEngine::{MultiPaxos, Raft};
 use super::world::{ClusterSpec, SECOND, TestEngine, Violations, World};
 use crate::map::placement::Stage;
 use crate::shard::request::{ShardCommand, command_bytes};
-use crate::{Error, Key};
+use crate::{Error, Key, Map};
 
 const MILLI: Duration = Duration::from_millis(1);
 
@@ -35,6 +35,21 @@ macro_rules! on_both_engines {
 }
 
 pub(super) use on_both_engines;
+
+#[test]
+fn split_of_partition_that_is_opening_waits_for_it() {
+    for seed in 0..10 {
+        let mut world = World::new(Raft, seed, ClusterSpec::quiet(3));
+        world.sim.set_network_faults(NetworkFaults { delay: MILLI..=50 * MILLI, ..NetworkFaults::RELIABLE });
+        world.run_ok_on(1 + seed % 3, async |actor| {
+            let context = actor.partitions.context();
+            let has_begun =
+                |map: &Map| map.stage(Map::FIRST_GROUP).is_some_and(|it| it != Stage::Bootstrapping);
+            context.map_where(context.after(60 * SECOND), has_begun).await?;
+            actor.partitions.split("i").await
+        });
+    }
+}
 
 on_both_engines! {
     router_with_stale_map_returns_correct_results => old_map,
