@@ -3,8 +3,8 @@
 //! A split moves the state of the keys from the split key on (the *half*) to a new group. The old group first *seals* the half: it stops
 //! serving those keys, and keeps their state unchanged. A group *opens* when it starts to serve.
 //!
-//! At most one group serves a key, whatever any map says. A group gets keys only when it opens, a new group opens only with a half that
-//! an old group has sealed, and the old group serves sealed keys again only after the new group has declined them for good.
+//! At most one group serves a key, whatever any map says. A group gets keys only when it opens. A new group opens only with a half that
+//! an old group has sealed. The old group serves the sealed keys again only after the new group has recorded that it will never open.
 //!
 //! Release 0.1.1 has no exactly-once commands, imports or states on disk. A shard writes the snapshot format of that release until it has
 //! applied such a command, and a host proposes such a command only once all hosts are upgraded.
