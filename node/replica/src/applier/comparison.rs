@@ -36,6 +36,8 @@ impl Comparison {
 impl AnyApplier {
     /// Calls `on_view` after the entry with `marker`, unless the caller has dropped `on_view` by then.
     pub fn expect_marker(&mut self, marker: Marker, on_view: Weak<OnView>) {
+        // Without a quorum no entry is applied, so nothing else removes abandoned comparisons.
+        self.comparisons.retain(|comparison| comparison.on_view.strong_count() > 0);
         self.comparisons.push(Comparison { marker, on_view });
     }
 

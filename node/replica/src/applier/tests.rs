@@ -1,5 +1,6 @@
 //! Tests of [`Applier`]: applying entries, sessions, snapshots and persistent state machines.
 
+mod comparison;
 mod upgrades;
 mod verification;
 
