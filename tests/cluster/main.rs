@@ -37,6 +37,7 @@ tests::on_every_engine! { tests::mount:
     }
     rollbacks {
         hosted_group_on_an_older_image_stops_with_the_cause,
+        node_on_an_older_image_is_reported_by_its_peer,
     }
     hosts {
         groups_sharing_port_and_log_stay_isolated_across_restart,
@@ -223,6 +224,7 @@ tests::on_every_engine! { tests::mount:
         installed_copy_gets_version_of_its_content,
         unsafe_recovery_keeps_entries_that_only_database_has,
         database_lost_or_older_than_checkpoint_comes_from_peer,
+        database_whose_files_are_lost_is_set_aside_and_fetched,
         service_in_memory_moves_to_disk_by_import,
         database_lost_or_foreign_is_refused_with_remedy,
     }

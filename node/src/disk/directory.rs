@@ -4,6 +4,7 @@
 //! LOCK                 locked while a process uses the directory
 //! db-<n>/              the database; the highest number counts, and each replacement gets the next number
 //! received-<index>/    a complete copy from another member, which is not installed yet
+//! set-aside-<n>/       a database without the node's records; only the operator removes it
 //! tmp-<pid>-<n>/       a copy that is being made, sent or received; removed at startup
 //! ```
 //!
@@ -20,6 +21,7 @@ use consensus_api::Index;
 const LOCK: &str = "LOCK";
 const DATABASE: &str = "db-";
 const RECEIVED: &str = "received-";
+const SET_ASIDE: &str = "set-aside-";
 const SCRATCH: &str = "tmp-";
 
 /// Adds the operation and the path to an error.
@@ -36,7 +38,9 @@ pub(super) fn open(root: &Path) -> io::Result<(File, Option<u64>)> {
     let names = names_in(root)?;
     let newest = names.iter().filter_map(|name| number_of(name, DATABASE)).max();
     let is_own = |name: &&String| {
-        *name == LOCK || name.starts_with(SCRATCH) || name.starts_with('.') || *name == "lost+found"
+        *name == LOCK
+            || *name == "lost+found"
+            || [SCRATCH, SET_ASIDE, "."].iter().any(|prefix| name.starts_with(prefix))
     };
     if let Some(foreign) = names.iter().find(|name| !is_own(name)).filter(|_| newest.is_none()) {
         return Err(io::Error::other(format!(
@@ -70,6 +74,15 @@ pub(super) fn database(root: &Path, number: u64) -> PathBuf {
 
 pub(crate) fn received(root: &Path, index: Index) -> PathBuf {
     root.join(format!("{RECEIVED}{index}"))
+}
+
+/// Gives the database with this number a name that no node uses, and returns the new path.
+pub(super) fn set_aside(root: &Path, number: u64) -> io::Result<PathBuf> {
+    let names = names_in(root)?;
+    let highest = names.iter().filter_map(|name| number_of(name, SET_ASIDE)).max().unwrap_or(0);
+    let path = root.join(format!("{SET_ASIDE}{}", highest.saturating_add(1)));
+    rename(&database(root, number), &path)?;
+    Ok(path)
 }
 
 /// Removes the received copies that a database with the durable index `applied` no longer needs.

@@ -49,7 +49,11 @@ impl<D: DiskStateMachine> Store<D> {
         let root = std::path::absolute(root)?;
         let (lock, newest) = directory::open(&root)?;
         let files = Files { root, open, _lock: lock };
-        let current = match (newest.map(|number| files.open(number)).transpose()?, initial) {
+        let existing = match newest {
+            Some(number) => files.open_or_set_aside(number)?,
+            None => None,
+        };
+        let current = match (existing, initial) {
             (Some(current), None) => current,
             (Some(current), _) if current.database.record(FIRST_RECORD_KEY)?.is_some() => current,
             // The operator has deleted the initial files, after they were copied.
@@ -111,19 +115,24 @@ impl<D: DiskStateMachine> Store<D> {
 }
 
 impl<D: DiskStateMachine> Files<D> {
-    /// Opens the database that has this number.
-    fn open(&self, number: u64) -> Result<Opened<D>, DiskError> {
+    /// Opens the database that has this number. Sets it aside if its files were lost or replaced,
+    /// so that the node treats it like a missing database.
+    fn open_or_set_aside(&self, number: u64) -> Result<Option<Opened<D>>, DiskError> {
+        let opened = self.open(number)?;
+        if opened.is_none() {
+            let path = directory::set_aside(&self.root, number)?;
+            tracing::warn!(?path, "set aside a database that lacks the node's records");
+        }
+        Ok(opened)
+    }
+
+    /// Opens the database that has this number. Returns `None` if it lacks the node's records.
+    fn open(&self, number: u64) -> Result<Option<Opened<D>>, DiskError> {
         let path = directory::database(&self.root, number);
         let database = (self.open)(&path)?;
-        let Some(origin) = database.record(ORIGIN_KEY)? else {
-            return Err(format!(
-                "the database in {} lacks the node's records; its files were replaced, or it keeps its files outside that directory",
-                path.display()
-            )
-            .into());
-        };
+        let Some(origin) = database.record(ORIGIN_KEY)? else { return Ok(None) };
         let initial_digest = origin.get(1..).and_then(<[u8]>::first_chunk).copied();
-        Ok(Opened { database, initial_digest, number, directory: OwnedDirectory::permanent(path) })
+        Ok(Some(Opened { database, initial_digest, number, directory: OwnedDirectory::permanent(path) }))
     }
 
     /// Returns a database with the files of `initial`. `current` has no entries, and is kept if it was created from the same files.
@@ -184,7 +193,14 @@ impl<D: DiskStateMachine> Files<D> {
         drop(database);
         directory::sync_directory(staged)?;
         directory::rename(staged, &directory::database(&self.root, number))?;
-        self.open(number)
+        let Some(installed) = self.open(number)? else {
+            return Err(format!(
+                "the database in {} lacks the node's records after a rename; keep all its files in the directory that the opening function gets",
+                self.root.display()
+            )
+            .into());
+        };
+        Ok(installed)
     }
 }
 

@@ -120,7 +120,7 @@ impl<E: Engine> Driver<E> {
     }
 
     /// Sends the pending frames. Returns whether the transport rejected any frame, which is new input for the replica.
-    fn send(&mut self, now: Time) -> bool {
+    pub(super) fn send(&mut self, now: Time) -> bool {
         let mut frames = std::mem::take(self.replica.frames());
         let (mut blocked, mut refused) = (None, false);
         for frame in frames.drain(..) {

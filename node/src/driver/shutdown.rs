@@ -37,6 +37,10 @@ impl<E: Engine> Driver<E> {
                 request => request.refuse(Error::Stopped { cause: cause.as_str().into() }),
             }
         }
+        // The transport of a host outlives its groups.
+        if self.replica.is_rolled_back() && self.hosted.is_none() {
+            let _ = AssertUnwindSafe(self.announce_rollback()).catch_unwind().await;
+        }
         let Self {
             replica,
             worker,
@@ -73,6 +77,20 @@ impl<E: Engine> Driver<E> {
         }
         // Drop the publisher last, because callers of `shutdown` wait for the status channel to close.
         drop(publisher);
+    }
+
+    /// Repeats the last message of a node whose disk was rolled back, for one election timeout. The
+    /// node usually learns of the rollback before its own connection to the peer is open.
+    async fn announce_rollback(&mut self) {
+        let timing = self.replica.config().timing();
+        let end = self.clock.now() + timing.election_timeout_min;
+        let mut timer = self.clock.timer();
+        while self.clock.now() < end {
+            let now = self.clock.now();
+            self.replica.announce_rollback();
+            self.send(now);
+            poll_fn(|cx| timer.poll_until(cx, now + timing.heartbeat)).await;
+        }
     }
 
     /// Stops the node after a panic. The replica may be inconsistent, but its requests can still be failed. Returns the stop cause, which

@@ -1,5 +1,6 @@
-//! A host that restarts on an older image of its disk. `tests/replica` covers the cases of a single group.
+//! A host or a node that restarts on an older image of its disk. `tests/replica` covers the protocol.
 
+use quorate::FileLog;
 use quorate::config::RecoveryMode;
 use quorate::engine::Engine;
 use quorate::host::SharedFileLog;
@@ -54,4 +55,30 @@ pub(crate) async fn hosted_group_on_an_older_image_stops_with_the_cause<E: Engin
     host_1.shutdown().await;
     let refusal = try_start(3, "image").1.unwrap_err().to_string();
     assert!(refusal.contains("the disk of node 3 was rolled back"), "{refusal}");
+}
+
+/// Unlike a host, a node closes its transport when it stops.
+pub(crate) async fn node_on_an_older_image_is_reported_by_its_peer<E: Engine>() {
+    let setup = ClusterSetup::<E>::new("shop", IDS).on_files().on_tcp();
+    let [node_1, node_2, node_3] = IDS.map(|id| setup.start_node(id, Sum(0)));
+    count_to(&node_3, 1).await;
+    node_3.shutdown().await;
+    copy_directory(&setup.directory(3), &setup.directory("image"));
+
+    let node_3 = setup.start_node(3, Sum(0));
+    node_2.shutdown().await;
+    count_to(&node_1, 5).await;
+    node_3.shutdown().await;
+
+    let config = short_segments().confirmed(RecoveryMode::AcceptMoved);
+    let image = FileLog::open_with_config(setup.directory("image"), config).unwrap();
+    let rolled_back = setup.builder_on(3, Sum(0), image).start_async().await.unwrap();
+    wait_until_stopped(&rolled_back).await;
+    rolled_back.shutdown().await;
+    eventually("node 1 reports the rollback", async || {
+        let problems = node_1.health().await.problems;
+        problems.iter().any(|problem| problem.to_string().contains("the disk of node 3 was rolled back"))
+    })
+    .await;
+    node_1.shutdown().await;
 }

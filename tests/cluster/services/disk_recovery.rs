@@ -4,7 +4,9 @@ use std::fs;
 use std::io::Cursor;
 use std::path::Path;
 
+use consensus_api::{Index, Membership};
 use node::OpenBackup;
+use node::low_level::Applier;
 use quorate::admin::{EngineKind, NewCluster, UnsafeRecovery};
 use quorate::backup::restore_backup;
 use quorate::config::{FileLogConfig, RecoveryMode};
@@ -174,6 +176,20 @@ pub(crate) async fn database_lost_or_older_than_checkpoint_comes_from_peer<E: En
     stop(nodes).await;
 }
 
+pub(crate) async fn database_whose_files_are_lost_is_set_aside_and_fetched<E: Engine>() {
+    let site = Site::new(&[1, 2, 3]);
+    let mut nodes = site.start_all::<E>().await;
+    add_all(&nodes[2], 0..5).await;
+    nodes[2].take_snapshot().await.unwrap();
+    stop(nodes.pop()).await;
+    let database = site.state_directory(3).join(&site.names(3)[0]);
+    fs::rename(database.join("jobs.json"), database.join("renamed")).unwrap();
+    nodes.push(site.start::<E>(3).await);
+    assert!(numbers(&nodes[2]).await.into_iter().eq(0..5));
+    assert!(site.state_directory(3).join("set-aside-1/renamed").exists());
+    stop(nodes).await;
+}
+
 pub(crate) async fn service_in_memory_moves_to_disk_by_import<E: Engine>() {
     let site = Site::new(&[1]);
     let node = site.start_with::<E, Jobs>(1, Jobs::default()).await.unwrap();
@@ -192,6 +208,21 @@ pub(crate) async fn service_in_memory_moves_to_disk_by_import<E: Engine>() {
     let refused = site.start_with::<E, Jobs>(1, Jobs::default()).await.unwrap_err().to_string();
     assert!(refused.contains("the snapshot holds a database"), "{refused}");
     assert_continues::<E>(&site).await;
+}
+
+#[test]
+fn snapshot_in_memory_at_index_zero_is_imported() {
+    let initial: Jobs = Jobs { numbers: vec![7, 8], ..Jobs::default() };
+    let point = Applier::new(initial, Membership::default()).snapshot().unwrap();
+    let mark = point.mark.clone();
+    assert_eq!(mark.index, Index::ZERO);
+    let mut bytes = Vec::new();
+    point.write_to(&mut bytes).unwrap();
+
+    let site = Site::new(&[1]);
+    let mut applier = Applier::open(site.state(1), Membership::default()).unwrap();
+    applier.restore(mark, &mut bytes.as_slice()).unwrap();
+    assert_eq!(applier.machine().jobs().numbers, [7, 8]);
 }
 
 pub(crate) async fn database_lost_or_foreign_is_refused_with_remedy<E: Engine>() {

@@ -35,6 +35,8 @@ pub(crate) struct RollbackGuard {
     /// This node's history. `None` if the engine reports no durable state, or the store has no ID.
     history: Option<History>,
     peers: BTreeMap<NodeId, Peer>,
+    /// The peer that has proved that this node's disk was rolled back.
+    witness: Option<NodeId>,
 }
 
 /// The states of a store that one incarnation of its node accounts for.
@@ -86,7 +88,7 @@ impl RollbackGuard {
             first: DurableState::default(),
             last: DurableState::default(),
         });
-        Self { history, peers: BTreeMap::default() }
+        Self { history, peers: BTreeMap::default(), witness: None }
     }
 
     /// Schedules sending the history again, because frames to `peer` may have been lost.
@@ -179,12 +181,27 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         // No vote or acknowledgement may be sent from now on.
         self.cx.frames.clear();
         self.log.writes.drop_held();
-        // The history lets the peer report the rollback while this node is down.
-        self.send_history(peer);
+        self.rollback.witness = Some(peer);
+        self.announce_rollback();
         self.effects.write(self.cx.origin.rollback_write());
         self.log.take_writes(&mut self.effects, &mut self.cx.origin);
         self.out.write = Some(self.log.writes.last_write(self.out.write.take()));
         self.stop(rollback_cause(self.cx.identity.node, history.recovered, peer, seen));
+    }
+
+    /// Returns whether the node has stopped because its disk was rolled back.
+    #[doc(hidden)]
+    pub const fn is_rolled_back(&self) -> bool {
+        self.rollback.witness.is_some()
+    }
+
+    /// Sends the history to the peer that has proved the rollback, so that the peer can report the
+    /// rollback while this node is down.
+    #[doc(hidden)]
+    pub fn announce_rollback(&mut self) {
+        if let Some(peer) = self.rollback.witness {
+            self.send_history(peer);
+        }
     }
 
     /// Adds a condition for each member that has not explained its seen state within an election timeout.
