@@ -11,6 +11,7 @@ use crate::admin::protocol::{AdminRequest, ImportStep};
 use crate::backup::format::Record;
 use crate::backup::restore::{Records, RestoreTarget, for_each};
 use crate::backup::{Error, Restored, Summary};
+use crate::key::Key;
 use crate::mutation::mutated;
 use crate::span::Span;
 
@@ -80,10 +81,18 @@ impl RestoreTarget for ImageRestore<'_> {
     }
 
     /// A fenced partition does not split, so the empty partitions serve meanwhile. After a write, the new fences are refused.
-    async fn split(&self, split: impl Future<Output = Result<(), crate::Error>>) -> Result<(), Error> {
+    ///
+    /// The last partition is split off first and fenced again, so that an interrupted restore is a
+    /// health problem.
+    async fn split(&self, admin: &PartitionsAdmin, cuts: &[Key]) -> Result<(), Error> {
         let unfenced = async {
             self.abort().await?;
-            split.await?;
+            let (lower_cuts, highest_cut) = cuts.split_at(cuts.len().saturating_sub(1));
+            admin.split_at(highest_cut).await?;
+            if let Some(last) = self.summary.spans.last() {
+                self.send::<bool>(ImportStep::Begin(last.clone())).await.map_err(refusal)?;
+            }
+            admin.split_at(lower_cuts).await?;
             self.fence_all(ImportStep::Begin).await.map_err(refusal)
         };
         let Err(error) = unfenced.await else { return Ok(()) };

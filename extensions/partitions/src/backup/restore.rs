@@ -44,9 +44,9 @@ pub trait RestoreTarget {
     /// Stops all partitions. If an earlier restore has loaded this backup, makes all partitions serve instead.
     async fn stop(&self) -> Result<Restored, Error>;
 
-    /// Runs `split`, and leaves all partitions stopped.
-    async fn split(&self, split: impl Future<Output = Result<(), crate::Error>>) -> Result<(), Error> {
-        split.await.map_err(Error::incomplete)
+    /// Splits the ranges at the ascending `cuts`, and leaves all partitions stopped.
+    async fn split(&self, admin: &PartitionsAdmin, cuts: &[Key]) -> Result<(), Error> {
+        admin.split_at(cuts).await.map_err(Error::incomplete)
     }
 
     /// Writes all records to the partitions.
@@ -137,7 +137,7 @@ impl PartitionsAdmin {
         }
         let cuts = missing_cuts(&summary.spans, &self.spans().await.map_err(Error::incomplete)?);
         if !cuts.is_empty() {
-            target.split(self.split_at(&cuts)).await?;
+            target.split(self, &cuts).await?;
         }
         self.spread().await.map_err(Error::incomplete)?;
         let loaded = target.load(records).await.map_err(Error::incomplete)?;
@@ -151,7 +151,7 @@ impl PartitionsAdmin {
         if plan.moves().is_empty() { Ok(()) } else { self.run(&plan).await }
     }
 
-    async fn split_at(&self, cuts: &[Key]) -> Result<(), crate::Error> {
+    pub(super) async fn split_at(&self, cuts: &[Key]) -> Result<(), crate::Error> {
         // A range has 1 split at a time, but its halves split concurrently. So the middle cut of each part comes first.
         let mut parts: Vec<&[Key]> = vec![cuts];
         loop {

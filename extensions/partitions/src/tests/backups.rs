@@ -139,6 +139,11 @@ fn interrupt_restore(world: &mut World, backup: &Backup) {
     assert!(matches!(result, Err(Error::Incomplete { .. })), "{result:?}");
 }
 
+fn is_restore_reported(world: &mut World) -> bool {
+    let report = world.run_ok_on(1, async |actor| actor.partitions.admin().report().await);
+    report.problems().iter().any(|problem| problem.subject == "restore")
+}
+
 /// Interrupts a restore, restarts all hosts, and repeats the restore.
 pub(super) fn interrupted_restore() -> Violations {
     let ((expected, backup), mut world) = (source(Raft), empty(Raft, 2, 5, None));
@@ -151,20 +156,33 @@ pub(super) fn interrupted_restore() -> Violations {
     if visible > 0 {
         return [(RESTORED_WHOLE, format!("{visible} keys of an incomplete restore are visible"))].into();
     }
-    let is_reported = |world: &mut World| {
-        let report = world.run_ok_on(5, async |actor| actor.partitions.admin().report().await);
-        report.problems().iter().any(|problem| problem.subject == "restore")
-    };
-    assert!(is_reported(&mut world));
+    assert!(is_restore_reported(&mut world));
     restore(&mut world, &backup.bytes).unwrap();
     assert_eq!(rows(&mut world), expected);
-    assert!(!is_reported(&mut world));
+    assert!(!is_restore_reported(&mut world));
     Violations::new()
 }
 
 #[test]
 fn restore_interrupted_serves_nothing_until_repeated() {
     assert_no_violation("an interrupted restore", interrupted_restore());
+}
+
+#[test]
+fn restore_interrupted_while_it_splits_is_reported() {
+    let (expected, backup) = source(Raft);
+    let mut world = empty(Raft, 2, 3, None);
+    let bytes = Cursor::new(backup.bytes.clone());
+    world.on(1, async move |actor| {
+        let second_split =
+            async { while actor.partitions.admin().current_map().await.unwrap().partitions().len() < 3 {} };
+        let restoring = actor.partitions.restore(bytes);
+        futures::future::select(Box::pin(restoring), Box::pin(second_split)).await;
+    });
+    world.sim.run_for(5 * SECOND);
+    assert!(is_restore_reported(&mut world));
+    restore(&mut world, &backup.bytes).unwrap();
+    assert_eq!(rows(&mut world), expected);
 }
 
 #[test]
