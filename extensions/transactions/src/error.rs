@@ -43,7 +43,7 @@ pub enum Error {
     },
     /// The name has expired: its partition keeps no outcomes of that age. An earlier call under the name may have committed.
     #[error(
-        "transaction {name} is too old for its outcome to be known; read the keys, or raise outcome_retention"
+        "transaction {name} is too old for its outcome to be known: it began before outcome_retention or before a restore; read the keys"
     )]
     Forgotten {
         /// The name of the transaction.

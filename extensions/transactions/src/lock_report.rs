@@ -140,7 +140,10 @@ impl fmt::Display for LockPlan {
             )?;
         }
         if let Some(partitions) = describe(&self.unreachable) {
-            writeln!(f, "no replica responds in {partitions}; the locks there are not listed")?;
+            writeln!(
+                f,
+                "no replica responds in {partitions}, or its survivor has restarted and applied nothing; the locks there are not listed"
+            )?;
         }
         if !self.stale.is_empty() || !self.unreachable.is_empty() {
             writeln!(
