@@ -10,6 +10,10 @@
 //! greeting           to read it, at any member
 //! ```
 //!
+//! With an address in the environment variable `ADMIN`, a member also serves the program `quorate`
+//! there, for example `quorate compare`. Both read their secret from the file that the variable
+//! `QUORATE_SECRET_FILE` names.
+//!
 //! After the loss of a majority, `quorate recover /tmp/texts-1` bootstraps a new cluster from a survivor. Start its members with the new name
 //! in the environment variable `CLUSTER`.
 //!
@@ -21,8 +25,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use program::{LogFormat, Logging, address};
-use quorate::client::InProcess;
-use quorate::config::ClientConfig;
+use quorate::client::{ClientAccess, ClientListener, InProcess, Permission, Secret};
+use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::disk::{ApplyBatch, DigestView, DiskError, DiskQueryable, DiskStateMachine, Export, OnDisk};
 use quorate::{Client, FileLog, Node, NodeConfig, Raft, Tcp};
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition};
@@ -145,6 +149,15 @@ async fn execute(client: &Client<OnDisk<Texts>>, line: String) -> Result<String,
     Ok("set".into())
 }
 
+/// Opens the client port for the program `quorate`, if the environment names an address.
+async fn listen_for_operators(node: &Node<OnDisk<Texts>>) -> Result<Option<ClientListener>, DiskError> {
+    let Ok(address) = std::env::var("ADMIN") else { return Ok(None) };
+    let path = std::env::var_os("QUORATE_SECRET_FILE").ok_or("ADMIN also needs QUORATE_SECRET_FILE")?;
+    let access = ClientAccess::default().secret(Permission::Administer, Secret::from_file(path)?);
+    let listener = ClientListenerConfig::default().open_with_access(address, node.clone(), access).await?;
+    Ok(Some(listener))
+}
+
 #[tokio::main]
 async fn main() -> Result<(), DiskError> {
     if std::env::args().any(|argument| argument == "--version") {
@@ -169,6 +182,7 @@ async fn main() -> Result<(), DiskError> {
             .transport(Tcp::bind(id, &peers).await?)
             .start_async()
             .await?;
+    let _listener = listen_for_operators(&node).await?;
     println!("the store holds everything up to entry {}", node.status().applied);
     let client = Client::with_config(InProcess::members([node.clone()]), ClientConfig::default());
     let mut lines = tokio::io::BufReader::new(tokio::io::stdin()).lines();
