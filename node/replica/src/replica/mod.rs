@@ -6,7 +6,6 @@
 mod accessors;
 pub(crate) mod apply;
 mod attach;
-pub(crate) mod backoff;
 pub(crate) mod context;
 mod effects;
 mod health_checks;
@@ -20,6 +19,7 @@ mod proposing;
 pub(crate) mod quiescence;
 mod recovery;
 pub(crate) mod requests;
+pub(crate) mod retry_timer;
 mod rollback;
 mod scheduled;
 pub(crate) mod snapshot_transfer;

@@ -17,7 +17,6 @@ use consensus_api::{
 
 use crate::message::admin_request::{ADDRESSES, ADMIN, AdminOutcome, AdminRequest, FORCED};
 use crate::message::peer_message::PeerMessage;
-use crate::replica::backoff::Backoff;
 use crate::replica::context::Context;
 use crate::replica::members::Members;
 use crate::replica::members::admin_dedup::AdminDedup;
@@ -25,6 +24,7 @@ use crate::replica::members::admin_requests::leader_side::too_long;
 use crate::replica::members::admin_requests::quorum_check::QuorumChecks;
 use crate::replica::outputs::Action;
 use crate::replica::requests::proposals::{NODE_STOPPED, TIMED_OUT};
+use crate::replica::retry_timer::RetryTimer;
 
 /// Maximum number of pending admin requests on a node.
 const PENDING_MAX: usize = 64;
@@ -39,7 +39,7 @@ pub(crate) struct AdminRequests {
     /// The requests that this leader has accepted but not yet passed to the engine.
     pub(crate) checks: QuorumChecks,
     /// Backoff after a temporary rejection.
-    backoff: Backoff,
+    backoff: RetryTimer,
     /// While this node has no leader: the time at which forwarded requests fail with an unknown outcome. Otherwise [`Time::MAX`].
     leaderless_deadline: Time,
     /// Whether this leader is transferring leadership before it stops.
@@ -76,7 +76,7 @@ impl AdminRequests {
             pending: BTreeMap::new(),
             dedup: AdminDedup::default(),
             checks: QuorumChecks::default(),
-            backoff: Backoff::default(),
+            backoff: RetryTimer::default(),
             leaderless_deadline: Time::MAX,
             is_transferring: false,
             transfer_deadline: Time::ZERO,
@@ -115,7 +115,7 @@ impl AdminRequests {
         if let Some(pending) = self.pending.remove(&sequence) {
             let sequence = self.next_sequence(pending.is_forced);
             self.pending.insert(sequence, PendingRequest { forwarded_to: None, orphaned: false, ..pending });
-            self.backoff = Backoff::until(not_before);
+            self.backoff = RetryTimer::until(not_before);
         }
     }
 }

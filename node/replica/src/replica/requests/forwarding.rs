@@ -7,9 +7,9 @@ use consensus_api::{Entry, EntryKind, Generation, LogTime, Membership, NodeId, P
 use crate::cluster_version::ClusterVersion;
 use crate::message::digest;
 use crate::message::peer_message::{ForwardRefusal, PeerMessage};
-use crate::replica::backoff::Backoff;
 use crate::replica::context::Context;
 use crate::replica::per_incarnation::PerIncarnation;
+use crate::replica::retry_timer::RetryTimer;
 
 /// The state of proposal forwarding, on both the sending and the receiving side.
 #[derive(Debug, Default)]
@@ -17,7 +17,7 @@ pub(crate) struct Forwarding {
     /// The highest sequence number that each incarnation of each peer has forwarded. It prevents accepting a duplicated frame.
     newest: PerIncarnation<u64>,
     /// Backoff after the leader rejected a proposal.
-    pub(crate) backoff: Backoff,
+    pub(crate) backoff: RetryTimer,
     /// The leader that the transport reports as unreachable, until a message from it arrives.
     unreachable_leader: Option<NodeId>,
     /// The generation whose leader rejected an entry because of its time. Release 0.1.0 does that if its own clock is behind.
@@ -44,7 +44,7 @@ impl Forwarding {
 
     /// Starts the backoff after a rejection. This node may learn the new leader meanwhile.
     pub(crate) fn start_backoff(&mut self, cx: &Context) {
-        self.backoff = Backoff::until(cx.now + cx.config.heartbeat / 10);
+        self.backoff = RetryTimer::until(cx.now + cx.config.heartbeat / 10);
     }
 
     /// Omits the time from forwarded entries until the leader changes, because the leader rejected an entry for its time.

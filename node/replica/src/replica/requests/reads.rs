@@ -10,9 +10,9 @@ use consensus_api::mutation::mutated;
 use consensus_api::{Error, Generation, Incarnation, Index, NodeId, ReadId, Time};
 
 use crate::read_level::ReadLevel;
-use crate::replica::backoff::Backoff;
 use crate::replica::requests::freshness::Freshness;
 use crate::replica::requests::waiting_list::WaitingList;
+use crate::replica::retry_timer::RetryTimer;
 
 /// The pending reads of this node's clients, and the rounds that other nodes have requested from this node.
 #[derive(Debug)]
@@ -32,7 +32,7 @@ pub(crate) struct Reads<R> {
     /// Reads whose read index is known, by that index.
     by_read_index: BTreeMap<Index, Vec<QueuedRead<R>>>,
     /// Backoff after a rejection. The leader may not be known yet.
-    backoff: Backoff,
+    backoff: RetryTimer,
     next_expiry: Time,
     /// Reads that have failed without running.
     pub(crate) failed: Vec<(R, Error)>,
@@ -73,7 +73,7 @@ impl<R> Reads<R> {
             freshness: Freshness::default(),
             rounds: WaitingList::new(),
             by_read_index: BTreeMap::new(),
-            backoff: Backoff::default(),
+            backoff: RetryTimer::default(),
             next_expiry: Time::MAX,
             failed: Vec::new(),
         }
@@ -183,7 +183,7 @@ impl<R> Reads<R> {
     fn end_local(&mut self, now: Time, round: Round<R>, index: Option<Index>) {
         let Round::Local { reads, lease, asked, .. } = round else { return };
         let Some(index) = index else {
-            self.backoff = Backoff::until(now + self.retry_after / 16);
+            self.backoff = RetryTimer::until(now + self.retry_after / 16);
             return self.queue_again(lease, reads);
         };
         if !lease {

@@ -1,12 +1,12 @@
-//! [`Backoff`]: the delay before a retry.
+//! [`RetryTimer`]: the time before which a rejected request is not sent again.
 
 use consensus_api::Time;
 
 /// The end of a backoff, if one is active.
 #[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct Backoff(Option<Time>);
+pub(crate) struct RetryTimer(Option<Time>);
 
-impl Backoff {
+impl RetryTimer {
     pub(crate) const fn until(time: Time) -> Self {
         Self(Some(time))
     }
