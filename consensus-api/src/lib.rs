@@ -86,11 +86,14 @@
 #![deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod compat;
+mod dedup;
 mod encoding;
 mod engine;
 mod engine_support;
 mod error;
 pub mod health;
+#[doc(hidden)]
+pub mod internal;
 mod log;
 mod membership;
 #[doc(hidden)]
@@ -99,6 +102,7 @@ mod options;
 mod primitives;
 pub mod quorum;
 pub mod record;
+mod retry;
 mod state_machine;
 mod storage;
 mod transport;

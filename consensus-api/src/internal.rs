@@ -1,0 +1,7 @@
+//! Items that only quorate's own crates use. They may change in any release.
+
+pub use crate::dedup::recent_requests::{RecentRequests, RequestState};
+pub use crate::dedup::table::DedupTable;
+pub use crate::retry::backoff::{Backoff, BackoffUnit};
+pub use crate::retry::failures::{FailureKind, Failures, RetryError, RetrySafety};
+pub use crate::retry::policy::Retry;
