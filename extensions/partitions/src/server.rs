@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::Bytes;
+use consensus_api::internal::RequestState;
 use consensus_api::{Frame, GroupId, NodeId, TransportEvent};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -24,7 +25,7 @@ use crate::recovery::procedures::{BootstrapMap, CopyKeys, DescribeReplicas, Find
 use crate::report::sample::{Sample, SampleWithImpediments};
 use crate::router::Router;
 use crate::rpc::Response;
-use crate::rpc::dedup::{Admission, DedupTable};
+use crate::rpc::dedup::ReceivedCommands;
 use crate::rpc::message::{CallId, Head, Incarnation, Kind};
 use crate::rpc::procedure::Procedure;
 use crate::shard::request::{encoded, is_once};
@@ -38,7 +39,7 @@ struct Call {
     from: NodeId,
     id: CallId,
     kind: Kind,
-    /// The token of the caller's record in the `DedupTable`.
+    /// The token of the caller's record in `ReceivedCommands`.
     incarnation: Incarnation,
 }
 
@@ -49,7 +50,7 @@ type CompletedCall = (Call, usize, Result<Bytes, Error>);
 pub(crate) struct Server {
     context: Arc<HostContext>,
     router: Arc<Router>,
-    dedup: DedupTable,
+    dedup: ReceivedCommands,
     /// The procedure calls in flight. A resent call does not start a second execution meanwhile.
     procedures: BTreeSet<(NodeId, CallId)>,
     running: FuturesUnordered<BoxFuture<'static, CompletedCall>>,
@@ -59,7 +60,7 @@ pub(crate) struct Server {
 impl Server {
     pub(crate) fn new(router: Arc<Router>) -> Self {
         let (procedures, running) = Default::default();
-        let dedup = DedupTable::new(router.context.rpc.incarnation());
+        let dedup = ReceivedCommands::new(router.context.rpc.incarnation());
         Self { context: router.context.clone(), router, dedup, procedures, running, running_bytes: 0 }
     }
 
@@ -116,12 +117,12 @@ impl Server {
                     return self.respond(call, Err(Error::unknown(reason)));
                 }
                 match self.dedup.admit(call.from, call.id, floor) {
-                    Admission::New if is_once(&body) => {
+                    RequestState::New if is_once(&body) => {
                         self.start_request(call, group, RequestKind::OnceCommand, body);
                     }
-                    Admission::New => self.start_request(call, group, RequestKind::Command, body),
-                    Admission::Cached(response) => self.send(call, response),
-                    Admission::Ignored => {}
+                    RequestState::New => self.start_request(call, group, RequestKind::Command, body),
+                    RequestState::Ended(response) => self.send(call, response),
+                    RequestState::InProgress | RequestState::Forgotten => {}
                 }
             }
         }

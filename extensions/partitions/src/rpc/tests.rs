@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use consensus_api::Prng;
+use consensus_api::internal::RequestState;
 
-use super::dedup::{Admission, CALLS_MAX, DedupTable, RESPONSE_BYTES_MAX};
+use super::dedup::{CALLS_MAX, RESPONSE_BYTES_MAX, ReceivedCommands};
 use super::*;
 
 const CALLER: NodeId = NodeId(1);
@@ -19,7 +20,7 @@ fn response_to(from: NodeId, id: CallId) -> Frame {
 
 /// Sends frames of overlapping incarnations in any order. Returns the number of calls that were admitted twice.
 fn run_dedup(seed: u64) -> usize {
-    let (mut dedup, mut prng) = (DedupTable::new(Incarnation::random(seed)), Prng(seed));
+    let (mut dedup, mut prng) = (ReceivedCommands::new(Incarnation::random(seed)), Prng(seed));
     let (mut tokens, mut admitted, mut repeated, mut doubled) = (BTreeMap::new(), BTreeSet::new(), 0, 0);
     for time in 0..400 {
         let (from, number) = (NodeId(prng.below(2)), time / 10 + prng.below(8));
@@ -30,12 +31,12 @@ fn run_dedup(seed: u64) -> usize {
             continue;
         }
         match dedup.admit(from, call, number.saturating_sub(prng.below(20))) {
-            Admission::New => doubled += usize::from(!admitted.insert((from, call))),
-            Admission::Cached(response) => {
+            RequestState::New => doubled += usize::from(!admitted.insert((from, call))),
+            RequestState::Ended(response) => {
                 assert_eq!(response, response_to(from, call));
                 repeated += 1;
             }
-            Admission::Ignored => {}
+            RequestState::InProgress | RequestState::Forgotten => {}
         }
         if let Some(&(from, call)) = admitted.iter().nth(prng.below(admitted.len() as u64) as usize) {
             dedup.cache_response(from, call, &response_to(from, call));
@@ -54,19 +55,36 @@ fn dedup_random_frames_admits_each_call_once() {
 
 #[test]
 fn dedup_over_limit_evicts_and_ignores() {
-    let mut dedup = DedupTable::new(Incarnation::random(0));
+    let mut dedup = ReceivedCommands::new(Incarnation::random(0));
     dedup.token(CALLER, Incarnation(1));
     let large = Frame { head: Bytes::new(), body: vec![0; RESPONSE_BYTES_MAX].into() };
     for number in 0..2 {
-        assert_eq!(dedup.admit(CALLER, id(1, number), 0), Admission::New);
+        assert_eq!(dedup.admit(CALLER, id(1, number), 0), RequestState::New);
         dedup.cache_response(CALLER, id(1, number), &large);
     }
-    assert!(matches!(dedup.admit(CALLER, id(1, 0), 0), Admission::Cached(_)));
-    assert!(matches!(dedup.admit(CALLER, id(1, 1), 0), Admission::Ignored));
-    assert!((2..=CALLS_MAX as u64).all(|number| dedup.admit(CALLER, id(1, number), 0) == Admission::New));
-    assert!(matches!(dedup.admit(CALLER, id(1, 0), 0), Admission::Ignored));
+    assert!(matches!(dedup.admit(CALLER, id(1, 0), 0), RequestState::Ended(_)));
+    assert!(matches!(dedup.admit(CALLER, id(1, 1), 0), RequestState::Forgotten));
+    assert!((2..=CALLS_MAX as u64).all(|number| dedup.admit(CALLER, id(1, number), 0) == RequestState::New));
+    assert!(matches!(dedup.admit(CALLER, id(1, 0), 0), RequestState::Forgotten));
     dedup.cache_response(CALLER, id(1, 2), &large);
-    assert!(matches!(dedup.admit(CALLER, id(1, 2), 0), Admission::Cached(_)), "eviction has freed the cache");
+    assert!(
+        matches!(dedup.admit(CALLER, id(1, 2), 0), RequestState::Ended(_)),
+        "eviction has freed the cache"
+    );
+}
+
+#[test]
+fn dedup_over_limit_keeps_command_in_progress() {
+    let mut dedup = ReceivedCommands::new(Incarnation::random(0));
+    dedup.token(CALLER, Incarnation(1));
+    dedup.admit(CALLER, id(1, 0), 0);
+    let response = response_to(CALLER, id(1, 0));
+    for number in 1..=CALLS_MAX as u64 {
+        dedup.admit(CALLER, id(1, number), 0);
+        dedup.cache_response(CALLER, id(1, number), &response);
+    }
+    assert_eq!(dedup.admit(CALLER, id(1, 0), 0), RequestState::InProgress);
+    assert_eq!(dedup.admit(CALLER, id(1, 1), 0), RequestState::Forgotten);
 }
 
 #[test]

@@ -13,7 +13,6 @@ pub(crate) mod log;
 mod log_time;
 pub(crate) mod members;
 pub(crate) mod outputs;
-pub(crate) mod per_incarnation;
 mod placement;
 mod proposing;
 pub(crate) mod quiescence;

@@ -3,54 +3,26 @@
 //! A frame may be duplicated, delayed or lost. So a node resends its admin request, unchanged, until it gets the outcome. The leader caches
 //! the outcome and sends it again (*Patterns of Distributed Systems*, "Idempotent Receiver").
 
-use std::collections::BTreeMap;
-
+use consensus_api::internal::{DedupTable, RecentRequests, RequestState};
 use consensus_api::{Membership, ProposalId};
 
 use crate::message::admin_request::{AdminOutcome, FORCED};
-use crate::replica::per_incarnation::PerIncarnation;
 
 /// Number of admin requests cached per incarnation of a node. It is twice the number that may be pending on that node.
 const CACHED_MAX: usize = 128;
 
 /// The recent admin requests, by the node and the incarnation that forwarded them.
 #[derive(Debug, Default)]
-pub(crate) struct AdminDedup(PerIncarnation<RecentRequests>);
-
-/// The recent admin requests of one incarnation of a node.
-#[derive(Debug, Default)]
-struct RecentRequests {
-    /// The outcome of each request by sequence number. `None` while the request is in progress.
-    outcomes: BTreeMap<u64, Option<AdminOutcome>>,
-    /// The highest evicted sequence number. A request up to it that is not in `outcomes` may or may not have been accepted.
-    evicted_upto: u64,
-}
-
-/// The state of a forwarded admin request.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum RequestState {
-    /// The request was never accepted.
-    New,
-    /// The request was accepted, and is in progress.
-    InProgress,
-    /// The request has ended with this outcome.
-    Ended(AdminOutcome),
-}
+pub(crate) struct AdminDedup(DedupTable<RecentRequests<AdminOutcome, CACHED_MAX>>);
 
 impl AdminDedup {
     /// Registers a request, unless it is known. Returns its previous state.
-    pub(crate) fn register(&mut self, request: ProposalId, members: &Membership) -> RequestState {
-        let recent = self.0.get_or_insert(request.node, request.incarnation, members);
-        let sequence = request.sequence & !FORCED; // forced and unforced requests share one counter
-        match recent.outcomes.get(&sequence) {
-            Some(None) => RequestState::InProgress,
-            Some(Some(outcome)) => RequestState::Ended(outcome.clone()),
-            None if sequence <= recent.evicted_upto => RequestState::Ended(AdminOutcome::Unknown),
-            None => {
-                recent.insert(sequence, None);
-                RequestState::New
-            }
-        }
+    pub(crate) fn register(
+        &mut self,
+        request: ProposalId,
+        members: &Membership,
+    ) -> RequestState<AdminOutcome> {
+        self.0.get_or_default(request.node, request.incarnation, members).admit(number_of(request))
     }
 
     /// Records the outcome of a request.
@@ -60,23 +32,19 @@ impl AdminDedup {
         outcome: AdminOutcome,
         members: &Membership,
     ) {
-        let recent = self.0.get_or_insert(request.node, request.incarnation, members);
-        recent.insert(request.sequence & !FORCED, Some(outcome));
+        let recent = self.0.get_or_default(request.node, request.incarnation, members);
+        let number = number_of(request);
+        // A request that has an outcome must never be accepted later, even if it was not registered.
+        recent.admit(number);
+        // Outcomes are small, so only their number is limited.
+        recent.end(number, outcome, 0);
     }
 }
 
-impl RecentRequests {
-    fn insert(&mut self, sequence: u64, outcome: Option<AdminOutcome>) {
-        self.outcomes.insert(sequence, outcome);
-        if self.outcomes.len() > CACHED_MAX {
-            // Prefer to evict a request that has ended, because the outcome of any other request is still to be sent.
-            let ended =
-                self.outcomes.iter().find(|(_, outcome)| outcome.is_some()).map(|(sequence, _)| *sequence);
-            let oldest = ended.or_else(|| self.outcomes.keys().next().copied()).unwrap_or_default();
-            self.outcomes.remove(&oldest);
-            self.evicted_upto = self.evicted_upto.max(oldest);
-        }
-    }
+/// Returns the number of a request among those of its sender. Forced and unforced requests share one
+/// counter.
+const fn number_of(request: ProposalId) -> u64 {
+    request.sequence & !FORCED
 }
 
 #[cfg(test)]
@@ -89,7 +57,7 @@ mod tests {
         ProposalId { node: NodeId(2), incarnation: Incarnation(1), sequence }
     }
 
-    fn register(dedup: &mut AdminDedup, sequence: u64) -> RequestState {
+    fn register(dedup: &mut AdminDedup, sequence: u64) -> RequestState<AdminOutcome> {
         dedup.register(request(sequence), &Membership::default())
     }
 
@@ -120,13 +88,21 @@ mod tests {
             "the oldest request is still in progress"
         );
         for evicted_upto in [2, 3] {
-            assert_eq!(register(&mut dedup, evicted_upto), RequestState::Ended(AdminOutcome::Unknown));
+            assert_eq!(register(&mut dedup, evicted_upto), RequestState::Forgotten);
         }
         assert_eq!(register(&mut dedup, 4), RequestState::Ended(AdminOutcome::NotTaken));
         // The cache is bounded even if all requests are in progress.
         let mut busy = AdminDedup::default();
         (1..=1000).for_each(|sequence| drop(register(&mut busy, sequence)));
-        assert_eq!(busy.0.values().map(|recent| recent.outcomes.len()).sum::<usize>(), CACHED_MAX);
-        assert_eq!(register(&mut busy, 1), RequestState::Ended(AdminOutcome::Unknown));
+        let newest_evicted = 1000 - CACHED_MAX as u64;
+        assert_eq!(register(&mut busy, newest_evicted), RequestState::Forgotten);
+        assert_eq!(register(&mut busy, newest_evicted + 1), RequestState::InProgress);
+    }
+
+    #[test]
+    fn unregistered_request_with_outcome_is_never_accepted() {
+        let mut dedup = AdminDedup::default();
+        dedup.record_outcome(request(1), AdminOutcome::NotTaken, &Membership::default());
+        assert_eq!(register(&mut dedup, 1), RequestState::Ended(AdminOutcome::NotTaken));
     }
 }

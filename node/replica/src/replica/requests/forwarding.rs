@@ -1,6 +1,7 @@
 //! [`Forwarding`]: the state for forwarding proposals to the leader, and for deduplicating them on the leader.
 
 use bytes::Bytes;
+use consensus_api::internal::DedupTable;
 use consensus_api::mutation::mutated;
 use consensus_api::{Entry, EntryKind, Generation, LogTime, Membership, NodeId, ProposalId, SessionOp};
 
@@ -8,14 +9,15 @@ use crate::cluster_version::ClusterVersion;
 use crate::message::digest;
 use crate::message::peer_message::{ForwardRefusal, PeerMessage};
 use crate::replica::context::Context;
-use crate::replica::per_incarnation::PerIncarnation;
 use crate::replica::retry_timer::RetryTimer;
 
 /// The state of proposal forwarding, on both the sending and the receiving side.
 #[derive(Debug, Default)]
 pub(crate) struct Forwarding {
-    /// The highest sequence number that each incarnation of each peer has forwarded. It prevents accepting a duplicated frame.
-    newest: PerIncarnation<u64>,
+    /// The highest sequence number that each incarnation of each peer has forwarded. It prevents
+    /// accepting a proposal twice, and rejecting it after it was accepted. A duplicate from an
+    /// evicted incarnation takes effect only if this node still leads the generation that it names.
+    newest: DedupTable<u64>,
     /// Backoff after the leader rejected a proposal.
     pub(crate) backoff: RetryTimer,
     /// The leader that the transport reports as unreachable, until a message from it arrives.
@@ -69,7 +71,7 @@ impl Forwarding {
 
     /// Records a forwarded proposal, and returns whether it is new. A frame may be duplicated, and each sequence number counts once.
     pub(crate) fn is_new(&mut self, proposal: ProposalId, members: &Membership) -> bool {
-        let newest = self.newest.get_or_insert(proposal.node, proposal.incarnation, members);
+        let newest = self.newest.get_or_default(proposal.node, proposal.incarnation, members);
         let is_new = proposal.sequence > *newest;
         if is_new {
             *newest = proposal.sequence;

@@ -1,12 +1,12 @@
 //! The leader's handling of admin requests, both local and forwarded.
 
+use consensus_api::internal::RequestState;
 use consensus_api::{Membership, Outcome, ProposalId, Refusal};
 
 use crate::message::admin_request::AdminOutcome;
 use crate::message::peer_message::PeerMessage;
 use crate::replica::context::Context;
 use crate::replica::members::Members;
-use crate::replica::members::admin_dedup::RequestState;
 
 /// Returns an error message if a membership change does not fit into a frame. A single entry holds the old and the new members with their
 /// addresses, and so does the header of every snapshot chunk.
@@ -28,14 +28,14 @@ impl<O> Members<O> {
         effective: &Membership,
         cx: &mut Context,
     ) -> bool {
-        match self.admin.dedup.register(request, effective) {
-            RequestState::New => true,
-            RequestState::InProgress => false,
-            RequestState::Ended(outcome) => {
-                self.send_outcome(request, outcome, effective, cx);
-                false
-            }
-        }
+        let outcome = match self.admin.dedup.register(request, effective) {
+            RequestState::New => return true,
+            RequestState::InProgress => return false,
+            RequestState::Ended(outcome) => outcome,
+            RequestState::Forgotten => AdminOutcome::Unknown,
+        };
+        self.send_outcome(request, outcome, effective, cx);
+        false
     }
 
     /// Handles the outcome that the engine reports for an admin request.
