@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::hash::Hash;
 use std::time::Duration;
 
+use consensus_api::internal::Backoff;
 use tokio::time::Instant;
 
 /// Initial interval between log lines of the same subject; doubles with each line.
@@ -44,8 +45,8 @@ impl<K: Eq + Hash> LogThrottle<K> {
                 logged.suppressed += 1;
                 return None;
             }
-            let wait =
-                if since < WAIT_MAX + logged.wait { (logged.wait * 2).min(WAIT_MAX) } else { WAIT_MIN };
+            let backoff = Backoff::new(WAIT_MIN, WAIT_MAX);
+            let wait = if since < WAIT_MAX + logged.wait { backoff.after(logged.wait) } else { WAIT_MIN };
             let suppressed = logged.suppressed;
             *logged = Logged { last: now, wait, suppressed: 0 };
             return Some(suppressed);

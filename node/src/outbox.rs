@@ -8,6 +8,7 @@ use std::fmt::Display;
 use std::pin::pin;
 use std::time::Duration;
 
+use consensus_api::internal::Backoff;
 use consensus_api::{ClusterId, ConnectionState, Error, Index, Role, StateMachine};
 use futures::future::{Either, select};
 use replica::{ReadLevel, Status};
@@ -155,7 +156,8 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
         E: Display,
     {
         let timing = self.shared().timing;
-        let mut backoff = timing.heartbeat;
+        let backoff = Backoff::new(timing.heartbeat, BACKOFF_MAX);
+        let mut delay = Duration::ZERO;
         loop {
             let applied = self.shared().status.read(|status| status.applied);
             let result = match (self.oldest_event().await, self.cluster_id()) {
@@ -181,17 +183,17 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
                 return self.shared().wait_until_stopped().await;
             }
             if let Err(cause) = result {
+                delay = backoff.after(delay);
                 tracing::warn!(
                     node = self.id().0,
                     ?cause,
-                    "the outbox cannot be delivered; retrying in {backoff:?}"
+                    "the outbox cannot be delivered; retrying in {delay:?}"
                 );
                 // The receiver may have seen the token of another member.
                 progress.token = None;
-                self.shared().sleep(backoff).await;
-                backoff = backoff.saturating_mul(2).min(BACKOFF_MAX);
+                self.shared().sleep(delay).await;
             } else {
-                backoff = timing.heartbeat;
+                delay = Duration::ZERO;
             }
         }
     }

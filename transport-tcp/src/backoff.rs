@@ -1,35 +1,35 @@
-//! [`Backoff`]: the delay before the next attempt to connect.
+//! [`JitteredBackoff`]: the delay before the next attempt to connect.
 
 use std::time::Duration;
 
 use consensus_api::Prng;
+use consensus_api::internal::Backoff;
 
 /// Exponential backoff with full jitter: each delay is uniform between zero and a bound that doubles. The jitter keeps nodes that were
 /// disconnected at the same time from reconnecting at the same time.
 #[derive(Clone, Debug)]
-pub(crate) struct Backoff {
-    min: Duration,
-    max: Duration,
+pub(crate) struct JitteredBackoff {
+    bounds: Backoff,
+    /// The bound of the last delay, or zero before the first delay.
     bound: Duration,
     prng: Prng,
 }
 
-impl Backoff {
+impl JitteredBackoff {
     /// Creates a backoff whose bound grows from `min` to `max`. Equal seeds give equal delays.
     pub(crate) fn new(min: Duration, max: Duration, seed: u64) -> Self {
-        Self { min, max, bound: min, prng: Prng(seed) }
+        Self { bounds: Backoff::new(min, max), bound: Duration::ZERO, prng: Prng(seed) }
     }
 
     /// Returns the next delay, and doubles the bound.
     pub(crate) fn next_delay(&mut self) -> Duration {
-        let delay = self.bound.mul_f64(self.random_fraction());
-        self.bound = self.bound.saturating_mul(2).min(self.max);
-        delay
+        self.bound = self.bounds.after(self.bound);
+        self.bound.mul_f64(self.random_fraction())
     }
 
     /// Resets the bound to the minimum, after a success.
     pub(crate) fn reset(&mut self) {
-        self.bound = self.min;
+        self.bound = Duration::ZERO;
     }
 
     /// Returns a uniform random number from 0 to 1.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use consensus_api::internal::Backoff;
 use consensus_api::{Frame, Lane, NodeId, TransportEvent};
 use credentials::{ByteStream, Dialer as _, SharedDialer, Socket, printable};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -11,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::{debug, info, warn};
 
-use crate::backoff::Backoff;
+use crate::backoff::JitteredBackoff;
 use crate::batch::Batch;
 use crate::close_reason::CloseReason;
 use crate::decoder::Decoder;
@@ -50,13 +51,15 @@ type Dialled = (Arc<str>, Socket<ByteStream>, Handshake);
 /// Initial timeout per resolved address; doubles after every failed attempt. A dead address thus costs little time while the peer restarts
 /// at another address, and a slow address is still reached eventually.
 const ADDRESS_TIMEOUT_MIN: Duration = Duration::from_millis(250);
+/// Growth of the timeout per resolved address. Only `dial_wait_max` limits an attempt.
+const ADDRESS_TIMEOUTS: Backoff = Backoff::new(ADDRESS_TIMEOUT_MIN, Duration::MAX);
 
 impl Dialer {
     /// Runs the reconnect loop until the task is aborted.
     pub(crate) async fn run(self) {
         let config = &self.registry.config;
         let mut backoff =
-            Backoff::new(config.reconnect_wait_min, config.reconnect_wait_max, self.jitter_seed());
+            JitteredBackoff::new(config.reconnect_wait_min, config.reconnect_wait_max, self.jitter_seed());
         let mut address_changes = self.addresses.watch();
         let mut peer_starts = self.registry.watch_incarnations(self.peer);
         let mut address_timeout = ADDRESS_TIMEOUT_MIN;
@@ -66,7 +69,7 @@ impl Dialer {
             let sources = address_changes.borrow_and_update().clone();
             tokio::select! {
                 lifetime = self.attempt(&sources, address_timeout, &mut was_connected) => {
-                    address_timeout = if lifetime.is_zero() { address_timeout.saturating_mul(2) } else { ADDRESS_TIMEOUT_MIN };
+                    address_timeout = if lifetime.is_zero() { ADDRESS_TIMEOUTS.after(address_timeout) } else { ADDRESS_TIMEOUT_MIN };
                     // A connection that breaks at once does not count as a success.
                     if lifetime > config.reconnect_wait_max {
                         backoff.reset();

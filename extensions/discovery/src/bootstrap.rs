@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use consensus_api::internal::Backoff;
 use serde::{Deserialize, Serialize};
 
 use crate::machine::MachineId;
@@ -181,7 +182,8 @@ impl Bootstrap {
 
     fn propose(&mut self, now: Duration, view: View, random: u64) -> Outbox {
         if self.proposal.is_some() {
-            self.ballot_timeout = (self.ballot_timeout * 2).min(BALLOT_TIMEOUT * 16);
+            self.ballot_timeout =
+                Backoff::new(BALLOT_TIMEOUT, BALLOT_TIMEOUT * 16).after(self.ballot_timeout);
         }
         let ballot = Ballot { round: self.vote.promised.round.saturating_add(1), machine: self.me };
         self.vote.promised = ballot;

@@ -6,13 +6,16 @@
 use std::collections::BTreeMap;
 use std::mem;
 
+use consensus_api::internal::Backoff;
 use consensus_api::{GroupId, NodeId};
 
 use crate::map::plan::Move;
 use crate::report::{HostState, Report};
 
-/// Maximum length of a backoff, in rounds. The first backoff is 2 rounds, and each further backoff is twice as long.
-const BACKOFF_ROUNDS_MAX: u64 = 64;
+/// Maximum length of a backoff, in rounds.
+const BACKOFF_ROUNDS_MAX: u32 = 64;
+/// The lengths of the consecutive backoffs of a subject, in rounds.
+const BACKOFF: Backoff<u32> = Backoff::new(2, BACKOFF_ROUNDS_MAX);
 
 /// The subject of a backoff.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -25,9 +28,10 @@ pub(super) enum Subject {
     Leader(NodeId),
 }
 
+/// The latest backoff of a subject, which may have ended.
 #[derive(Clone, Copy)]
-struct Backoff {
-    rounds: u64,
+struct LatestBackoff {
+    rounds: u32,
     /// The first round after the backoff.
     until: u64,
 }
@@ -37,7 +41,7 @@ pub(super) struct History {
     round: u64,
     /// For each unreachable host, the first of the consecutive rounds in which it was unreachable.
     unreachable_since: BTreeMap<NodeId, u64>,
-    backoffs: BTreeMap<Subject, Backoff>,
+    backoffs: BTreeMap<Subject, LatestBackoff>,
     /// The leadership transfers that the last round has attempted.
     transfers: Vec<Move>,
 }
@@ -49,7 +53,7 @@ impl History {
         let unreachable = report.hosts.iter().filter(|host| host.state == HostState::Unreachable);
         let since = |host| self.unreachable_since.get(&host).copied().unwrap_or(self.round);
         self.unreachable_since = unreachable.map(|host| (host.id, since(host.id))).collect();
-        self.backoffs.retain(|_, backoff| self.round < backoff.until + BACKOFF_ROUNDS_MAX);
+        self.backoffs.retain(|_, backoff| self.round < backoff.until + u64::from(BACKOFF_ROUNDS_MAX));
         if !self.transfers.is_empty() {
             self.check_transfers(report);
         }
@@ -77,8 +81,9 @@ impl History {
     }
 
     pub(super) fn back_off(&mut self, subject: Subject) {
-        let rounds = self.backoffs.get(&subject).map_or(2, |last| BACKOFF_ROUNDS_MAX.min(2 * last.rounds));
-        self.backoffs.insert(subject, Backoff { rounds, until: self.round + rounds });
+        let previous = self.backoffs.get(&subject).map_or(0, |latest| latest.rounds);
+        let rounds = BACKOFF.after(previous);
+        self.backoffs.insert(subject, LatestBackoff { rounds, until: self.round + u64::from(rounds) });
     }
 
     pub(super) fn is_backing_off(&self, subject: Subject) -> bool {

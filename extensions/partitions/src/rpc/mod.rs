@@ -15,6 +15,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use consensus_api::internal::Backoff;
 use consensus_api::{
     Clock, Frame, GroupId, Lane, NodeId, Payload, SendError, Time, Transport, TransportEvent,
 };
@@ -200,15 +201,16 @@ impl Rpc {
         if let Err(dropped) = self.send(to, kind.lane(), frame.clone()) {
             return Err(Error::unavailable(format!("host {to} cannot be called: {dropped}")));
         }
-        let mut resend_after = self.probe_timeout / 4;
+        let backoff = Backoff::new(self.probe_timeout / 4, self.probe_timeout * 2);
+        let mut resend_after = Duration::ZERO;
         loop {
+            resend_after = backoff.after(resend_after);
             let again_at = deadline.min(self.clock.now() + resend_after);
             match unless(sleep_until(&*self.clock, again_at), &mut response).await {
                 Some(Ok(response)) => return Ok(response),
                 None if again_at < deadline => _ = self.send(to, kind.lane(), frame.clone()),
                 None | Some(Err(_)) => break,
             }
-            resend_after = (resend_after * 2).min(self.probe_timeout * 2);
         }
         // A healthy host may be slow to execute a procedure, and an old host drops the call.
         if !matches!(kind, Kind::Procedure(_)) {

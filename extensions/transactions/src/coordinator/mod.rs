@@ -20,6 +20,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use consensus_api::internal::Backoff;
 use consensus_api::{Clock, GroupId, Prng, Time};
 use quorate_partitions::{Error as RouteError, Span};
 use smallvec::SmallVec;
@@ -249,7 +250,7 @@ impl Coordinator {
 
     /// Sleeps for an exponential backoff. Jitter separates competing transactions.
     async fn backoff(&self, tries: u32) {
-        let longest = BACKOFF_MIN.saturating_mul(2_u32.saturating_pow(tries)).min(BACKOFF_MAX);
+        let longest = Backoff::new(BACKOFF_MIN, BACKOFF_MAX).delay(tries);
         let backoff = locked(&self.prng).between(longest / 2, longest);
         sleep_until(&*self.clock, self.clock.now() + backoff).await;
     }

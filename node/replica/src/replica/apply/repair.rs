@@ -6,18 +6,17 @@
 
 use std::time::Duration;
 
+use consensus_api::internal::Backoff;
 use consensus_api::{Engine, Index, Repair, StorageError, Time};
 
 use crate::replica::log_time::time_tick;
 use crate::replica::requests::proposals::InternalProposal;
 use crate::replica::{Load, LoadPurpose, Replica};
 
-/// Backoff after a failed snapshot. It doubles with each further failure.
-const BACKOFF_MIN: Duration = Duration::from_secs(5);
+/// Backoff after a failed snapshot.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(160));
 /// Minimum time between a successful snapshot and a snapshot for a repair.
 const SNAPSHOT_INTERVAL_MIN: Duration = Duration::from_secs(1);
-/// Maximum number of times that the backoff doubles.
-const DOUBLINGS_MAX: u32 = 5;
 
 /// The reasons for a snapshot outside the schedule.
 #[derive(Default, Debug)]
@@ -65,7 +64,7 @@ impl Repairs {
     pub(crate) fn end_snapshot(&mut self, now: Time, has_failed: bool) {
         self.is_wanted_by_peer = false;
         if has_failed {
-            self.retry_at = now + BACKOFF_MIN * (1 << self.failures.min(DOUBLINGS_MAX));
+            self.retry_at = now + BACKOFF.delay(self.failures);
             self.failures = self.failures.saturating_add(1);
         } else {
             (self.failures, self.retry_at) = (0, now + SNAPSHOT_INTERVAL_MIN);

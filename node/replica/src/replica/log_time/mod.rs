@@ -5,6 +5,7 @@ mod timekeeper;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use consensus_api::internal::Backoff;
 use consensus_api::{
     Commands, Engine, Entry, EntryKind, Generation, Index, LogTime, Membership, NodeId, Role, SessionId,
     SessionOp, Time, record,
@@ -23,11 +24,9 @@ const POLL_HEARTBEATS: u32 = 20;
 const FIRST_TICK_MS: u64 = 60_000;
 /// Interval in milliseconds at which time ticks stop. All sessions have expired by then, because the longest idle timeout is 1 week.
 const TICK_INTERVAL_MAX_MS: u64 = 14 * 24 * 3_600_000;
-/// Backoff between leadership transfers of a leader with a skewed clock, in multiples of `election_timeout_max`. It doubles with each
-/// attempt.
-const TRANSFER_BACKOFF: u32 = 10;
-/// Maximum number of doublings of [`TRANSFER_BACKOFF`].
-const TRANSFER_DOUBLINGS_MAX: u32 = 10;
+/// Backoff between leadership transfers of a leader with a skewed clock, in multiples of
+/// `election_timeout_max`.
+const TRANSFER_BACKOFF: Backoff<u32> = Backoff::new(10, 10_240);
 /// Maximum difference in milliseconds from the leader's log time at which a forwarded entry keeps its proposer's time.
 const ENTRY_TIME_TOLERANCE_MS: u64 = 1_000;
 
@@ -206,7 +205,7 @@ impl LogClock {
         }
         let is_due = can_transfer && cx.now >= skew.query_at;
         if is_due {
-            let backoff = TRANSFER_BACKOFF << skew.attempts.min(TRANSFER_DOUBLINGS_MAX);
+            let backoff = TRANSFER_BACKOFF.delay(skew.attempts);
             skew.query_at = cx.now + cx.config.election_timeout_max.saturating_mul(backoff);
             skew.attempts = skew.attempts.saturating_add(1);
         }

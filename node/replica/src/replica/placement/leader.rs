@@ -8,7 +8,7 @@ use crate::placement_status::{LeaderMove, MoveReason, PlacementReason, Placement
 use crate::replica::Replica;
 use crate::replica::context::Context;
 use crate::replica::placement::decision::{self, Candidate};
-use crate::replica::placement::{Backoff, Placement, Transfer, log, rounds, timeouts};
+use crate::replica::placement::{LeadershipBackoff, Placement, Transfer, log, rounds, timeouts};
 
 /// Number of rounds for which a report counts.
 const REPORT_ROUNDS: u32 = 3;
@@ -29,7 +29,7 @@ pub(super) struct Reporter {
     /// The leader's count of writes when the report arrived.
     writes: u64,
     /// The backoff after a transfer to this member. A successful transfer resets it.
-    pub(super) backoff: Backoff,
+    pub(super) backoff: LeadershipBackoff,
 }
 
 impl Reporter {

@@ -18,6 +18,7 @@ mod measurements;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use consensus_api::internal::Backoff;
 use consensus_api::{Engine, Entry, Generation, Index, NodeId, Time, WriteSeq};
 
 use crate::config::{LeaderPlacement, NodeConfig};
@@ -30,10 +31,8 @@ use crate::replica::placement::leader::Reporter;
 use crate::replica::placement::measurements::Measurements;
 use crate::replica::quiescence::Activity;
 
-/// The first backoff after a failed transfer or a lost leadership, in multiples of `election_timeout_min`. It doubles each time.
-const BACKOFF_TIMEOUTS: u32 = 10;
-/// Maximum number of doublings of [`BACKOFF_TIMEOUTS`].
-const BACKOFF_DOUBLINGS_MAX: u32 = 6;
+/// Backoff after a failed transfer or a lost leadership, in multiples of `election_timeout_min`.
+const BACKOFF: Backoff<u32> = Backoff::new(10, 640);
 /// Length of a leadership that resets the backoff, in multiples of `election_timeout_min`.
 const STABLE_TIMEOUTS: u32 = 60;
 
@@ -53,7 +52,7 @@ pub(crate) struct Placement {
     /// This member's newest log write at the start of the current round.
     newest_write: WriteSeq,
     /// The backoff after this member lost leadership.
-    backoff: Backoff,
+    backoff: LeadershipBackoff,
     is_stopping: bool,
     /// Set if this member places by latency.
     measurements: Option<Measurements>,
@@ -84,17 +83,18 @@ struct Transfer {
     deadline: Time,
 }
 
-/// An exponential backoff.
+/// The period in which placement does not choose a member as the leader.
 #[derive(Clone, Copy, Default, Debug)]
-struct Backoff {
+struct LeadershipBackoff {
     until: Time,
-    doublings: u32,
+    /// The length of the latest period in multiples of `election_timeout_min`, or zero.
+    timeouts: u32,
 }
 
-impl Backoff {
+impl LeadershipBackoff {
     fn start(&mut self, cx: &Context) {
-        self.until = cx.now + timeouts(BACKOFF_TIMEOUTS << self.doublings, cx);
-        self.doublings = BACKOFF_DOUBLINGS_MAX.min(self.doublings + 1);
+        self.timeouts = BACKOFF.after(self.timeouts);
+        self.until = cx.now + timeouts(self.timeouts, cx);
     }
 }
 
@@ -157,7 +157,7 @@ impl Placement {
         }
         self.set_status(PlacementStatus { last_move: Some(moved), ..self.status });
         if let Some(reporter) = self.reporters.get_mut(&moved.to) {
-            reporter.backoff = Backoff::default();
+            reporter.backoff = LeadershipBackoff::default();
         }
         if moved.generation == cx.engine_status.generation {
             log(cx, format_args!("leadership moved {moved}"));
@@ -173,7 +173,7 @@ impl Placement {
                 leader.map(|leader| Term { generation, leader, since: cx.now, supports_placement: None });
             let led = std::mem::replace(&mut self.term, next).filter(|term| term.leader == cx.identity.node);
             if led.is_some_and(|led| cx.now.since(led.since) >= timeouts(STABLE_TIMEOUTS, cx)) {
-                self.backoff = Backoff::default();
+                self.backoff = LeadershipBackoff::default();
             }
             if led.is_some() && self.transfer.is_none() {
                 self.backoff.start(cx);

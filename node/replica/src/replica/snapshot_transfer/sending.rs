@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use consensus_api::internal::Backoff;
 use consensus_api::mutation::mutated;
 use consensus_api::{Index, NodeId, Time};
 
@@ -217,7 +218,8 @@ impl Transfers {
             return Some(Err(*to));
         }
         sending.retry_at = Time::MAX;
-        sending.timeout = (sending.timeout * 2).min(self.retry_after * TIMEOUT_FACTOR_MAX);
+        let backoff = Backoff::new(self.retry_after, self.retry_after * TIMEOUT_FACTOR_MAX);
+        sending.timeout = backoff.after(sending.timeout);
         Some(Ok(ChunkRead { to: *to, index: sending.index, offset: sending.offset }))
     }
 }

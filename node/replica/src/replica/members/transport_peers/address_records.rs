@@ -12,6 +12,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use consensus_api::internal::Backoff;
 use consensus_api::{Generation, Membership, NodeId, Time};
 
 use crate::message::admin_request::{AdminOutcome, check_addresses};
@@ -206,7 +207,7 @@ impl<O> Members<O> {
         }
         let is_due = records.query_at <= cx.now;
         if is_due {
-            records.wait = (records.wait * 2).clamp(timeout, timeout * 32);
+            records.wait = Backoff::new(timeout, timeout * 32).after(records.wait);
             records.query_at = cx.now + records.wait;
             for peer in &to_query {
                 if !versions.ask_for_members(*peer, cx) {
