@@ -7,12 +7,13 @@ use std::pin::pin;
 
 use bytes::Bytes;
 use consensus_api::Error;
+use consensus_api::internal::{Failures, RetrySafety};
 use futures::future::join;
 use node::BackupInfo;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, duplex};
 
-use crate::admin::AdminClient;
 use crate::admin::streaming::{Frame, NUMBER, StreamingCall, TIMED_OUT, next};
+use crate::admin::{AdminClient, failure_kind, no_member};
 use crate::client::remote::Remote;
 use crate::protocol::admin_call::AdminCall;
 use crate::protocol::message::Reply;
@@ -48,38 +49,15 @@ impl AdminClient {
         is_local: bool,
         described: impl FnOnce(&BackupInfo) + Send,
     ) -> Result<BackupInfo, Error> {
-        let mut last_error = Error::Refused {
-            reason: "the admin client knows no member; configure at least 1 address".to_owned(),
-        };
+        let mut failures = Failures::new(RetrySafety::ReadOnly);
         for (address, remote) in &self.members {
-            let mut connection =
-                match StreamingCall::begin(address, remote, AdminCall::Backup { is_local }).await {
-                    Ok(connection) => connection,
-                    Err(error) => {
-                        last_error = error;
-                        continue;
-                    }
-                };
-            match connection.next().await {
-                Ok(Frame::Chunk(first)) => return connection.receive(first, &mut to, described).await,
-                // Another member may reach the leader.
-                Ok(Frame::Reply((
-                    _,
-                    Err(error @ (Error::NoLeader { .. } | Error::Lagging { .. } | Error::Stopped { .. })),
-                ))) => {
-                    last_error = error;
-                }
-                Ok(Frame::Reply((_, Err(error)))) => return Err(error),
-                Err(TIMED_OUT) => last_error = Error::unreachable(address, &format!("it {TIMED_OUT}")),
-                Ok(Frame::Reply((_, Ok(_)))) | Err(_) => {
-                    last_error = Error::unreachable(
-                        address,
-                        "it closed the connection; an older version does not support backups on the client port",
-                    );
-                }
+            match request_backup(address, remote, is_local).await {
+                // There is no failover from here on, because `to` gets a part of the backup.
+                Ok((connection, first)) => return connection.receive(first, &mut to, described).await,
+                Err(error) => failures.record(failure_kind(&error), error)?,
             }
         }
-        Err(last_error)
+        Err(failures.error().unwrap_or_else(no_member))
     }
 
     /// Returns whether the node waits for a backup on a [`RestoreListener`](crate::RestoreListener); `false` if the node runs as a member.
@@ -167,6 +145,24 @@ impl AdminClient {
 
 fn refused<T>(reason: String) -> Result<T, Error> {
     Err(Error::Refused { reason })
+}
+
+/// Asks a member for a backup. Returns the connection, and the first chunk of the backup.
+async fn request_backup<'a>(
+    address: &'a str,
+    remote: &Remote,
+    is_local: bool,
+) -> Result<(StreamingCall<'a>, Bytes), Error> {
+    let mut connection = StreamingCall::begin(address, remote, AdminCall::Backup { is_local }).await?;
+    match connection.next().await {
+        Ok(Frame::Chunk(first)) => Ok((connection, first)),
+        Ok(Frame::Reply((_, Err(error)))) => Err(error),
+        Err(TIMED_OUT) => Err(Error::unreachable(address, &format!("it {TIMED_OUT}"))),
+        Ok(Frame::Reply((_, Ok(_)))) | Err(_) => Err(Error::unreachable(
+            address,
+            "it closed the connection; an older version does not support backups on the client port",
+        )),
+    }
 }
 
 impl StreamingCall<'_> {

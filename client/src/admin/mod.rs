@@ -7,6 +7,7 @@ mod streaming;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use consensus_api::internal::{FailureKind, Failures, RetrySafety};
 use consensus_api::{ClusterId, Error, GroupId, Index, Membership, NodeId};
 use credentials::Secret;
 use futures::future::join_all;
@@ -244,9 +245,8 @@ impl AdminClient {
             let reason = format!("an address has at most {} bytes", Membership::ADDRESS_BYTES_MAX);
             return Err(Error::Refused { reason });
         }
-        let mut last_error = Error::Refused {
-            reason: "the admin client knows no member; configure at least 1 address".to_owned(),
-        };
+        let safety = if call.is_read_only() { RetrySafety::ReadOnly } else { RetrySafety::AtMostOnce };
+        let mut failures = Failures::new(safety);
         for (_, remote) in &self.members {
             let response = if call.is_read_only() {
                 let unknown = |_| Err(Error::OutcomeUnknown { reason: NO_RESPONSE });
@@ -255,21 +255,26 @@ impl AdminClient {
                 send_call(remote, &call).await
             };
             match response {
-                // Keep an earlier `NoLeader`, which is more informative than an unreachable member.
-                Err(error)
-                    if error.is_unreachable()
-                        && matches!(last_error, Error::NoLeader { removed: None, .. }) => {}
-                Err(error) if error.is_unreachable() && last_error.is_handshake_failure() => {}
-                // Another member may reach the leader. With these errors no leader can have received the change.
-                Err(error @ (Error::NoLeader { .. } | Error::Lagging { .. } | Error::Stopped { .. })) => {
-                    last_error = error;
-                }
-                Err(error) if call.is_read_only() && error.may_have_happened() => last_error = error,
-                response => return response,
+                Ok(response) => return Ok(response),
+                Err(error) => failures.record(failure_kind(&error), error)?,
             }
         }
-        Err(last_error)
+        Err(failures.error().unwrap_or_else(no_member))
     }
+}
+
+/// Classifies the error of a member. A member that is busy or has a full disk ends the call, because
+/// the operator needs to see that error, and a snapshot on the next member would hide it.
+fn failure_kind(error: &Error) -> FailureKind {
+    match error {
+        Error::Busy { .. } | Error::StorageFull => FailureKind::Permanent,
+        _ => FailureKind::of(error),
+    }
+}
+
+/// Returns the error of a client without addresses.
+fn no_member() -> Error {
+    Error::Refused { reason: "the admin client knows no member; configure at least 1 address".to_owned() }
 }
 
 async fn send_call(remote: &Remote, call: &AdminCall) -> Result<Bytes, Error> {

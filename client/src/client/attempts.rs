@@ -1,128 +1,103 @@
-//! [`Attempts`]: the retry policy of a client request.
+//! [`Attempts`]: runs the retry policy for a client request, on tokio's clock.
 
 use std::time::Duration;
 
-use consensus_api::Error;
+use consensus_api::internal::{Backoff, FailureKind, Retry, RetrySafety};
+use consensus_api::{Error, Time};
 use tokio::time::{Instant, sleep};
 
 use crate::client::config::ClientConfig;
 
 /// Upper bound of the backoff.
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// Upper bound of the request timeout: 100 years. A larger timeout would overflow the clock.
+const DEADLINE_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
+/// The reason of the error for a command whose outcome is still unknown at its deadline.
+pub(crate) const NO_RESPONSE: &str = "no member responded before the client's deadline";
 
 /// Retry state of a request: its deadline, its backoff, and the next member to try.
 pub(crate) struct Attempts {
+    /// The start of the request, which is the time zero of `retry`.
     begun: Instant,
-    deadline: Instant,
-    /// Position of the next member to try, modulo the number of members.
-    pub(crate) at: usize,
-    members: usize,
-    /// Number of consecutive attempts whose member was unreachable, stopped or removed from the cluster.
-    unavailable: usize,
-    /// Whether any attempt reached a running member of the cluster.
-    is_any_reached: bool,
-    /// Whether a member has reported that its state machine is behind. Such a member has a leader.
-    is_any_lagging: bool,
-    /// The last error of an unreachable, stopped or removed member. A removal takes precedence, because it is more informative.
-    last_unavailable: Option<Error>,
-    backoff: Duration,
-    /// Whether any attempt may have been applied.
-    pub(crate) uncertain: bool,
+    retry: Retry<Error>,
 }
 
-pub(crate) const NO_RESPONSE: &str = "no member responded before the client's deadline";
-/// Upper bound of the request timeout: 100 years. A larger timeout would overflow the clock.
-const DEADLINE_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
-
 impl Attempts {
-    /// Starts a request at position `at` in a list of `members` members.
-    pub(crate) fn new(config: &ClientConfig, at: usize, members: usize) -> Self {
-        let begun = Instant::now();
-        let deadline = begun + config.deadline.min(DEADLINE_MAX);
-        let (unavailable, is_any_reached, last_unavailable) = (0, false, None);
-        let (backoff, uncertain) = (config.pause, false);
-        Self {
-            begun,
-            deadline,
-            at,
-            members,
-            unavailable,
-            is_any_reached,
-            is_any_lagging: false,
-            last_unavailable,
-            backoff,
-            uncertain,
-        }
+    /// Starts a request at position `first` in a list of `members` members.
+    pub(crate) fn new(config: &ClientConfig, first: usize, members: usize) -> Self {
+        let deadline = Time::ZERO + config.deadline.min(DEADLINE_MAX);
+        let backoff = Backoff::new(config.pause, BACKOFF_MAX);
+        let retry = Retry::new(RetrySafety::Idempotent, deadline, backoff).round_robin(first, members);
+        Self { begun: Instant::now(), retry }
     }
 
+    /// Returns the position of the next member to try, modulo the number of members.
+    pub(crate) const fn position(&self) -> usize {
+        self.retry.target()
+    }
+
+    /// Returns whether any attempt may have been applied.
+    pub(crate) const fn may_have_happened(&self) -> bool {
+        self.retry.failures.may_have_happened()
+    }
+
+    /// Returns the time since the start of the request.
     pub(crate) fn elapsed(&self) -> Duration {
         self.begun.elapsed()
     }
 
     /// Returns the time until the deadline.
     pub(crate) fn time_left(&self) -> Duration {
-        self.deadline.saturating_duration_since(Instant::now())
+        self.retry.deadline().since(self.now())
     }
 
-    /// Records a failed attempt. If a retry may help, advances to the next member, after a backoff if needed. Otherwise returns the most
-    /// informative error.
+    fn now(&self) -> Time {
+        Time::ZERO + self.elapsed()
+    }
+
+    /// Records a failed attempt. If a retry may help, advances to the next member, after a backoff
+    /// if needed. Otherwise returns the most informative error.
     pub(crate) async fn record_failure(&mut self, error: Error) -> Result<(), Error> {
-        self.uncertain |= error.may_have_happened();
-        let is_removed = matches!(error, Error::NoLeader { removed: Some(_), .. });
-        let is_unavailable = is_removed || matches!(error, Error::Stopped { .. });
-        if !is_unavailable {
-            self.is_any_reached = true;
-            self.is_any_lagging |= matches!(error, Error::Lagging { .. });
-        } else if is_removed || !(self.is_removal_known() || self.hides_handshake_failure(&error)) {
-            self.last_unavailable = Some(error.clone());
+        if matches!(error, Error::SessionExpired { .. }) {
+            // The caller may continue in a new session. A running member has responded, so a later
+            // timeout must not blame the members that were unreachable.
+            self.retry.failures.remember(FailureKind::Unavailable, error.clone());
+            return Err(error);
         }
-        match error {
-            Error::SessionExpired { .. } => return Err(error),
-            Error::Refused { .. } | Error::TooLarge { .. } if !self.uncertain => return Err(error),
-            _ if self.time_left().is_zero() => return Err(self.timeout_error()),
-            _ => {}
+        let kind = match FailureKind::of(&error) {
+            // Another member may still return the cached response of an earlier attempt.
+            FailureKind::Permanent if self.may_have_happened() => FailureKind::Unavailable,
+            kind => kind,
+        };
+        let delay = match self.retry.record(kind, error, self.now()) {
+            Ok(delay) => delay,
+            Err(error) if kind == FailureKind::Permanent => return Err(error),
+            Err(_) => return Err(self.timeout_error()),
+        };
+        if !delay.is_zero() {
+            sleep(delay).await;
         }
-        self.at += 1;
-        self.unavailable = if is_unavailable { self.unavailable + 1 } else { 0 };
-        // Back off only once all members were unavailable: until then the next member may respond at once.
-        if is_unavailable && self.unavailable < self.members {
-            return Ok(());
-        }
-        self.unavailable = 0;
-        sleep(self.backoff.min(self.time_left())).await;
-        self.backoff = self.backoff.saturating_mul(2).min(BACKOFF_MAX);
         Ok(())
     }
 
-    const fn is_removal_known(&self) -> bool {
-        matches!(self.last_unavailable, Some(Error::NoLeader { .. }))
-    }
-
-    /// Returns whether `error` of a member that is down would replace a failed handshake, which the user must fix.
-    fn hides_handshake_failure(&self, error: &Error) -> bool {
-        let is_down = error.is_unreachable() && !error.is_handshake_failure();
-        is_down && self.last_unavailable.as_ref().is_some_and(Error::is_handshake_failure)
-    }
-
-    /// Returns the error for a request whose deadline has passed.
+    /// Returns the error for a request whose deadline has passed. It describes the whole request,
+    /// and not a single attempt.
     pub(crate) fn timeout_error(&self) -> Error {
-        match &self.last_unavailable {
-            _ if self.uncertain => Error::OutcomeUnknown { reason: NO_RESPONSE },
-            Some(Error::NoLeader { removed, .. }) if !self.is_any_reached => {
-                Error::NoLeader { waited: self.begun.elapsed(), removed: *removed }
-            }
-            Some(last_unavailable) if !self.is_any_reached => last_unavailable.clone(),
+        match self.retry.failures.error() {
+            Some(Error::OutcomeUnknown { .. }) => Error::OutcomeUnknown { reason: NO_RESPONSE },
+            Some(Error::NoLeader { removed, .. }) => Error::NoLeader { waited: self.elapsed(), removed },
+            Some(error @ Error::Stopped { .. }) => error,
             _ => self.no_leader(),
         }
     }
 
     /// Returns the error for an attempt without a reply, for requests that are safe to retry.
     pub(crate) fn no_leader(&self) -> Error {
-        let waited = self.begun.elapsed();
-        if self.is_any_lagging {
-            Error::Lagging { waited }
-        } else {
-            Error::NoLeader { waited, removed: None }
+        let waited = self.elapsed();
+        match self.retry.failures.error() {
+            // A member whose state machine is behind has a leader.
+            Some(Error::Lagging { .. }) => Error::Lagging { waited },
+            _ => Error::NoLeader { waited, removed: None },
         }
     }
 }
@@ -183,5 +158,23 @@ mod tests {
         );
         let outcome = final_error(&[unavailable(), Error::OutcomeUnknown { reason: "" }]).await;
         assert!(outcome.may_have_happened(), "{outcome:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn unreachable_member_does_not_hide_stopped_member() {
+        let stopped = Error::Stopped { cause: "the disk failed".into() };
+        let mut attempts = Attempts::new(&ClientConfig::default(), 0, 3);
+        attempts.record_failure(stopped.clone()).await.unwrap();
+        attempts.record_failure(unavailable()).await.unwrap();
+        assert_eq!(attempts.timeout_error(), stopped);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn refusal_is_retried_only_after_unknown_outcome() {
+        let refused = Error::Refused { reason: "no permission".to_owned() };
+        assert_eq!(final_error(&[unavailable(), refused.clone()]).await, refused);
+        let mut attempts = Attempts::new(&ClientConfig::default(), 0, 3);
+        attempts.record_failure(Error::OutcomeUnknown { reason: "" }).await.unwrap();
+        assert_eq!(attempts.record_failure(refused).await, Ok(()));
     }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use consensus_api::Error;
+use consensus_api::internal::{FailureKind, Failures, RetrySafety};
 use credentials::{ByteStream, Dialer, Socket, printable};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -50,22 +51,22 @@ impl Target<'_> {
         addresses: &[String],
         deadline: Instant,
     ) -> Result<Socket<ByteStream>, Error> {
-        let (mut untried, mut handshakes) = (addresses.iter(), FuturesUnordered::new());
-        let problem = if addresses.is_empty() { "its name has no address" } else { NO_RESPONSE };
-        let mut problem = Error::unreachable(self.address, problem);
+        let mut untried = addresses.iter();
+        let mut handshakes = FuturesUnordered::new();
+        let mut failures = Failures::new(RetrySafety::ReadOnly);
         loop {
             handshakes.extend(untried.next().map(|address| self.run_handshake(address)));
             let until =
                 if untried.len() == 0 { deadline } else { deadline.min(Instant::now() + ATTEMPT_DELAY) };
             match timeout_at(until, handshakes.next()).await {
                 Ok(Some(Ok(socket))) => return Ok(socket),
-                // A failed handshake says more than an address of the same name at which nothing listens.
-                Ok(Some(Err(_))) if problem.is_handshake_failure() => {}
-                Ok(Some(Err(why))) => problem = why,
+                Ok(Some(Err(error))) => failures.remember(FailureKind::of(&error), error),
                 Err(_) if Instant::now() < deadline => {}
-                Ok(None) | Err(_) => return Err(problem),
+                Ok(None) | Err(_) => break,
             }
         }
+        let problem = if addresses.is_empty() { "its name has no address" } else { NO_RESPONSE };
+        Err(failures.error().unwrap_or_else(|| Error::unreachable(self.address, problem)))
     }
 
     async fn run_handshake(&self, address: &str) -> Result<Socket<ByteStream>, Error> {

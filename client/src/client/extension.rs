@@ -3,6 +3,7 @@
 use std::fmt;
 use std::marker::PhantomData;
 
+use consensus_api::internal::{FailureKind, Failures, RetrySafety};
 use consensus_api::{Error, Payload};
 
 use crate::client::credentials::ClientCredentials;
@@ -63,19 +64,18 @@ impl<R: ExtensionRequest> ExtensionClient<R> {
 /// Sends `call` to the first of `members` that admits the client, and decodes the response.
 async fn send<T: Payload>(members: &[Remote], call: &Call) -> Result<T, Error> {
     let invalid = || Error::OutcomeUnknown { reason: INVALID_RESPONSE };
-    let mut last_error =
-        Error::Refused { reason: "the client knows no member; configure at least 1 address".to_owned() };
+    let mut failures = Failures::new(RetrySafety::AtMostOnce);
     for member in members {
         match member.call(call).await {
             Ok(Reply::Query(response)) => return T::decode(response).map_err(|_| invalid()),
             Ok(_) => return Err(invalid()),
-            // A failed handshake says more than an address at which nothing listens.
-            Err(error) if error.is_unreachable() && last_error.is_handshake_failure() => {}
-            Err(error) if error.is_unreachable() => last_error = error,
+            Err(error) if error.is_unreachable() => failures.record(FailureKind::of(&error), error)?,
             Err(error) => return Err(error),
         }
     }
-    Err(last_error)
+    Err(failures.error().unwrap_or_else(|| Error::Refused {
+        reason: "the client knows no member; configure at least 1 address".to_owned(),
+    }))
 }
 
 impl<R> fmt::Debug for ExtensionClient<R> {

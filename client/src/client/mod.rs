@@ -214,7 +214,7 @@ impl Shared {
                 .map_err(|_| attempts.timeout_error())?;
             match self.send_command(&session, &number, &command, &mut attempts).await {
                 // The command was not applied, so it can be sent in a new session.
-                Err(Error::SessionExpired { .. }) if !attempts.uncertain => {
+                Err(Error::SessionExpired { .. }) if !attempts.may_have_happened() => {
                     self.discard_session(&session, &attempts).await?;
                 }
                 Err(Error::SessionExpired { .. }) => {
@@ -310,8 +310,8 @@ impl Shared {
     }
 
     async fn query(&self, level: ReadLevel, query: Bytes) -> Result<Bytes, Error> {
-        let mut attempts = self.attempts();
-        attempts.at = self.reads.fetch_add(1, Ordering::Relaxed);
+        let first = self.reads.fetch_add(1, Ordering::Relaxed);
+        let mut attempts = Attempts::new(&self.config, first, self.members.count());
         loop {
             let result = self.attempt(Request::Query { level, query: query.clone() }, &mut attempts).await;
             match result {
@@ -334,7 +334,7 @@ impl Shared {
             return Err(attempts.timeout_error());
         }
         let is_write = matches!(request, Request::Session { .. });
-        let Some(member) = self.members.at(attempts.at) else {
+        let Some(member) = self.members.at(attempts.position()) else {
             return Err(Error::Refused {
                 reason: "the client knows no member; configure at least 1 address".to_owned(),
             });

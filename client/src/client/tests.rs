@@ -1,10 +1,11 @@
 //! Tests of `Client` against mock endpoints.
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use consensus_api::{ApplyContext, SessionId, StateMachine, snapshot_with_serde};
+use consensus_api::{ApplyContext, Prng, SessionId, StateMachine, snapshot_with_serde};
 use futures::FutureExt;
 use tokio::time::{Instant, sleep};
 
@@ -201,4 +202,71 @@ async fn option_out_of_range_is_refused_by_name() {
     let refused = Client::<Sum>::with_config([(NodeId(1), member)], config).query(&()).await.unwrap_err();
     let text = "attempt_max is 0ns; it may be";
     assert!(matches!(&refused, Error::Refused { reason } if reason.contains(text)), "{refused}");
+}
+
+/// An endpoint that fails at random. Its session expires at any time, and it applies each sequence
+/// number of a session once.
+struct Faulty(std::sync::Mutex<FaultyState>);
+
+#[derive(Default)]
+struct FaultyState {
+    prng: Prng,
+    /// Number of sessions that were opened.
+    sessions: u64,
+    /// The session and the sequence number of each applied command.
+    applied: BTreeSet<(u64, u64)>,
+}
+
+#[async_trait]
+impl Endpoint for Faulty {
+    async fn ask(&self, request: Request) -> Result<Reply, Error> {
+        let mut state = self.0.lock().unwrap();
+        let session = SessionId::default();
+        let Request::Session { op: SessionOp::Command { sequence, .. }, .. } = request else {
+            state.sessions += 1;
+            return Ok(Reply::Session(Index(1), SessionAnswer::Opened(session)));
+        };
+        let command = (state.sessions, sequence);
+        match state.prng.below(8) {
+            0 => {
+                state.applied.insert(command);
+                Ok(Reply::Session(Index(2), SessionAnswer::Answered(encode(&7_u64)?)))
+            }
+            1 => {
+                state.applied.insert(command);
+                Err(Error::OutcomeUnknown { reason: "the response was lost" })
+            }
+            2 => Err(Error::OutcomeUnknown { reason: "the request was lost" }),
+            3 => Err(Error::SessionExpired { session }),
+            4 => Err(Error::Refused { reason: "no permission".to_owned() }),
+            5 => Err(Error::unreachable("node-1:6400", "connection refused")),
+            _ => Err(Error::NoLeader { waited: Duration::ZERO, removed: None }),
+        }
+    }
+
+    fn leader(&self) -> Option<NodeId> {
+        None
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn command_with_faulty_member_is_applied_at_most_once() {
+    let config = ClientConfig::default().request_timeout(Duration::from_millis(200));
+    let mut renumbered = 0;
+    for seed in 0..500 {
+        let member = Arc::new(Faulty(FaultyState { prng: Prng(seed), ..FaultyState::default() }.into()));
+        let endpoint: Arc<dyn Endpoint> = member.clone();
+        let client = Client::<Sum>::with_config([(NodeId(1), endpoint)], config.clone());
+        let outcome = client.execute(&7).await;
+        let allowed_counts = match &outcome {
+            Ok(_) => 1..=1,
+            Err(error) if error.may_have_happened() => 0..=1,
+            Err(_) => 0..=0,
+        };
+        let state = member.0.lock().unwrap();
+        let applied = &state.applied;
+        assert!(allowed_counts.contains(&applied.len()), "seed {seed}: {outcome:?}, applied as {applied:?}");
+        renumbered += usize::from(state.sessions > 1);
+    }
+    assert!(renumbered > 0, "no command got a new sequence number");
 }

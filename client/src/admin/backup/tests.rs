@@ -127,6 +127,26 @@ async fn backup_hung_member_is_skipped() {
 }
 
 #[tokio::test]
+async fn unreachable_member_does_not_hide_error_of_running_member() {
+    let running = TcpListener::bind(ANY).await.unwrap();
+    // Bound, but not listening.
+    let down = tokio::net::TcpSocket::new_v4().unwrap();
+    down.bind(ANY.parse().unwrap()).unwrap();
+    let addresses = [running.local_addr(), down.local_addr()].map(|address| address.unwrap().to_string());
+    let admin = AdminClient::remote("", addresses, None);
+    let lagging = Error::Lagging { waited: Duration::ZERO };
+    let respond = async || {
+        let mut socket = accept_call(&running).await;
+        socket.write_all(&reply_frame(Err(lagging.clone()))).await.unwrap();
+        socket
+    };
+    let (backup, _socket) = join!(admin.backup(Vec::new()), respond());
+    assert_eq!(backup.unwrap_err(), lagging);
+    let (snapshot, _socket) = join!(admin.take_snapshot(), respond());
+    assert_eq!(snapshot.unwrap_err(), lagging);
+}
+
+#[tokio::test]
 async fn restore_hung_node_times_out() {
     let node = TcpListener::bind(ANY).await.unwrap();
     let admin = AdminClient::remote("", [node.local_addr().unwrap().to_string()], None);
