@@ -2,31 +2,36 @@
 
 use std::sync::Arc;
 
+use consensus_api::internal::{Backoff, Failures, Retry, RetrySafety};
 use consensus_api::{GroupId, NodeId};
 
 use crate::erased::ShardHandle;
 use crate::error::Error;
 use crate::map::Map;
+use crate::retry::failure_kind;
 use crate::router::Router;
 use crate::rpc::procedure::Procedure;
 use crate::timer::{sleep, unless};
 
 impl Router {
-    /// Runs the idempotent `attempt` with the newest map, and again after each temporary failure, until `request_deadline`.
+    /// Runs `attempt` with the newest map, and again after each temporary failure, until
+    /// `request_deadline`.
     pub(crate) async fn retry<T, F: Future<Output = Result<T, Error>>>(
         &self,
+        safety: RetrySafety,
         attempt: impl Fn(Arc<Map>) -> F,
     ) -> Result<T, Error> {
         let context = &*self.context;
         let deadline = context.after(context.config.request_deadline);
         self.wait_for_upgrade(deadline).await?;
+        let mut retry = Retry::new(safety, deadline, Backoff::constant(context.config.probe_timeout / 8));
         loop {
-            match attempt(context.known_map(deadline).await?).await {
-                Err(Error::Unavailable { .. } | Error::OutcomeUnknown { .. })
-                    if context.clock.now() < deadline => {}
-                outcome => return outcome,
-            }
-            sleep(&*context.clock, context.config.probe_timeout / 8).await;
+            let map = context.known_map(deadline).await.map_err(|error| retry.failures.final_error(error))?;
+            let delay = match attempt(map).await {
+                Ok(output) => return Ok(output),
+                Err(error) => retry.record(failure_kind(&error), error, context.clock.now())?,
+            };
+            sleep(&*context.clock, delay).await;
         }
     }
 
@@ -41,7 +46,7 @@ impl Router {
         let context = &*self.context;
         let mut hosts = map.placement(group).map_or_else(Vec::new, |it| it.replicas().collect());
         hosts.sort_by_cached_key(|host| (*host != context.id, context.rpc.is_suspected(*host)));
-        let mut error = Error::unavailable(format!("the map has no group {group}"));
+        let mut failures = Failures::new(RetrySafety::AtMostOnce);
         for host in hosts {
             let call = self.call(host, request.clone(), context.after(context.config.change_deadline));
             let outcome = if host == context.id {
@@ -51,11 +56,11 @@ impl Router {
             };
             match outcome.unwrap_or_else(|| Err(Error::unavailable(format!("host {host} does not respond"))))
             {
-                Err(unavailable @ Error::Unavailable { .. }) => error = unavailable,
-                outcome => return outcome.map(|output| (host, output)),
+                Ok(output) => return Ok((host, output)),
+                Err(error) => failures.record(failure_kind(&error), error)?,
             }
         }
-        Err(error)
+        Err(failures.error().unwrap_or_else(|| Error::unavailable(format!("the map has no group {group}"))))
     }
 
     /// Returns this host's replica of `group`, if it knows a leader.

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 
+use consensus_api::internal::{Backoff, Retry, RetrySafety};
 use consensus_api::{Clock, ClusterId, GroupId, Index, NodeId, Time};
 use futures::future::join_all;
 use node::Node;
@@ -18,12 +19,13 @@ use crate::map::Map;
 use crate::map::change::Change;
 use crate::map::machine::{LatestMap, MapMachine};
 use crate::map_replica::MapReplica;
+use crate::retry::Attempts;
 use crate::routed::Request;
 use crate::rpc::Rpc;
 use crate::rpc::message::Presence;
 use crate::shard::request::Reply;
 use crate::statistics::Statistics;
-use crate::timer::{Attempts, sleep_until, unless};
+use crate::timer::{sleep_until, unless};
 
 pub(crate) type Replicas = BTreeMap<GroupId, ShardHandle>;
 
@@ -317,10 +319,11 @@ impl HostContext {
         Ok(self.latest.get())
     }
 
-    /// Returns the backoff and the deadline for an operator's call.
-    pub(crate) fn attempts(&self) -> Attempts<'_> {
-        let (backoff, deadline) = (self.config.probe_timeout / 2, self.after(self.config.change_deadline));
-        Attempts { clock: &*self.clock, backoff, deadline }
+    /// Starts the retry state of an operator's call, which lasts until `change_deadline`.
+    pub(crate) fn attempts(&self, safety: RetrySafety) -> Attempts<'_> {
+        let deadline = self.after(self.config.change_deadline);
+        let backoff = Backoff::constant(self.config.probe_timeout / 2);
+        Attempts { clock: &*self.clock, retry: Retry::new(safety, deadline, backoff) }
     }
 
     pub(crate) fn after(&self, time: Duration) -> Time {

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consensus_api::internal::RetrySafety;
 use consensus_api::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -38,7 +39,7 @@ pub(crate) async fn begin(router: &Router, after: Option<&Span>) -> Result<Optio
         let (host, image) = router.call_any_replica(&map, group, BeginExport { id, group }).await?;
         Ok(Some(Export { image, host, id }))
     };
-    router.retry(attempt).await
+    router.retry(RetrySafety::ReadOnly, attempt).await
 }
 
 /// Returns the chunk `number` of an export.

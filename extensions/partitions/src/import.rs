@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consensus_api::GroupId;
+use consensus_api::internal::RetrySafety;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
@@ -80,7 +81,8 @@ pub(crate) async fn abort(router: &Router, id: u64, span: &Span) -> Result<bool,
 
 async fn send(router: &Router, id: u64, span: &Span, step: ImportStep) -> Result<Progress, Error> {
     let step = &Step::Import { id, span: span.clone(), step };
-    router.retry(|map| async move { router.send_step(group_of(&map, span)?, step).await }).await
+    let attempt = |map: Arc<Map>| async move { router.send_step(group_of(&map, span)?, step).await };
+    router.retry(RetrySafety::Idempotent, attempt).await
 }
 
 async fn inspect(router: &Router, span: &Span, check: Check) -> Result<(), Error> {
@@ -89,7 +91,7 @@ async fn inspect(router: &Router, span: &Span, check: Check) -> Result<(), Error
         let group = group_of(&map, span)?;
         router.call_any_replica(&map, group, Inspect { group, check: check.clone() }).await
     };
-    router.retry(attempt).await.map(drop)
+    router.retry(RetrySafety::ReadOnly, attempt).await.map(drop)
 }
 
 /// Returns the serving group whose keys begin like `span`.

@@ -59,6 +59,7 @@ mod recovery;
 mod remote;
 mod replica_manager;
 mod report;
+mod retry;
 mod routed;
 mod router;
 mod rpc;

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use consensus_api::internal::{Backoff, Retry, RetrySafety};
 use consensus_api::{GroupId, NodeId, Payload, Time};
 use futures::future::{BoxFuture, join};
 
@@ -18,6 +19,7 @@ use crate::gossip::fetch_map;
 use crate::map::Map;
 use crate::map::placement::{Placement, Stage};
 use crate::mutation::mutated;
+use crate::retry::failure_kind;
 use crate::routed::{EncodedStep, Request};
 use crate::rpc::message::Kind;
 use crate::shard::once::RequestId;
@@ -47,20 +49,19 @@ impl Router {
     /// Executes the encoded request in the partition of its keys, with retries.
     pub(crate) async fn route<R: Request>(&self, bytes: Bytes) -> Result<R::Output, Error> {
         let context = &*self.context;
-        let (deadline, mut backoff) = (context.after(context.config.request_deadline), BACKOFF_MIN);
+        let deadline = context.after(context.config.request_deadline);
+        let backoff = Backoff::new(BACKOFF_MIN, context.config.probe_timeout / 4);
+        let mut retry = Retry::new(retry_safety(), deadline, backoff);
         loop {
             let map = context.known_map(deadline).await?;
             let error = match self.attempt::<R>(&map, &bytes, deadline).await {
                 Ok(Reply::Done(output)) => return Ok(output),
                 Ok(_) => Error::unavailable("the partition is being bootstrapped or split"),
-                Err(error) if is_retryable(&error) => error,
-                Err(error) => return Err(error),
+                Err(error) => error,
             };
-            self.wait_for_newer(&map, backoff, deadline).await?;
-            if context.clock.now() >= deadline {
-                return Err(error);
-            }
-            backoff = (backoff * 2).min(context.config.probe_timeout / 4);
+            let delay = retry.record(failure_kind(&error), error, context.clock.now())?;
+            self.wait_for_newer(&map, delay, deadline).await?;
+            retry.check_deadline(context.clock.now())?;
         }
     }
 
@@ -282,9 +283,10 @@ pub(crate) fn group_by_partition<T>(
     groups
 }
 
-fn is_retryable(error: &Error) -> bool {
+/// Returns the retry safety of a routed request. A partition executes each attempt that reaches it.
+fn retry_safety() -> RetrySafety {
     if mutated("router/unknown-outcome-repeated") {
-        return matches!(error, Error::Unavailable { .. } | Error::OutcomeUnknown { .. });
+        return RetrySafety::Idempotent;
     }
-    matches!(error, Error::Unavailable { .. })
+    RetrySafety::AtMostOnce
 }

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use client::{ExtensionRequest, Permission};
+use consensus_api::internal::RetrySafety;
 use consensus_api::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -90,6 +91,15 @@ impl AdminRequest {
         match self {
             Self::Report | Self::ReportWithImpediments | Self::CurrentMap | Self::Plan => Permission::Read,
             _ => Permission::Administer,
+        }
+    }
+
+    /// Returns the consequence of sending the request again after an attempt without a response.
+    pub(super) const fn retry_safety(&self) -> RetrySafety {
+        match self {
+            Self::Import { .. } => RetrySafety::Idempotent,
+            _ if self.is_repeatable() => RetrySafety::ReadOnly,
+            _ => RetrySafety::AtMostOnce,
         }
     }
 

@@ -6,12 +6,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use client::{ClientCredentials, ExtensionClient};
 use consensus_api::Error as ClientError;
+use consensus_api::internal::{FailureKind, Failures, RetrySafety};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use node::SystemClock;
 
 use crate::admin::protocol::AdminRequest;
 use crate::error::Error;
+use crate::retry::remote_failure_kind;
 use crate::timer::{sleep, unless};
 
 /// Timeout of a repeatable request, after which the next host is asked. Other requests end at the host's `change_deadline`.
@@ -43,60 +45,76 @@ impl RemoteHosts {
         }
     }
 
-    /// Tries the hosts in order. A change goes to the next host only if it certainly had no effect.
+    /// Tries the hosts in order. A change goes to the next host only if it is idempotent, or
+    /// certainly had no effect.
     pub(super) async fn call(&self, request: &AdminRequest) -> Result<Bytes, Error> {
         let first = self.preferred.load(Ordering::Relaxed);
-        // Each error has a rank, so that an address at which nothing listens does not hide a more informative error.
-        let mut best = (0, Error::refused(NO_HOST));
+        let safety = request.retry_safety();
+        let mut failures = Failures::new(safety);
         for (position, host) in self.hosts.iter().enumerate().cycle().skip(first).take(self.hosts.len()) {
             let response = if request.is_repeatable() {
                 self.within_timeout(host.call(request)).await
             } else {
                 host.call(request).await
             };
-            let failure = match response {
-                Ok(Err(error @ (Error::Stopped | Error::Unavailable { .. }))) => (3, error),
-                Ok(result) => {
+            match response {
+                Ok(Ok(result)) => {
                     self.preferred.store(position, Ordering::Relaxed);
-                    return result;
+                    return Ok(result);
                 }
-                Err(error) if error.is_handshake_failure() => {
-                    let lacks_partitions = self.within_timeout(host.is_served()).await == Ok(false);
-                    (
-                        2,
-                        Error::refused(if lacks_partitions {
-                            NO_PARTITIONS.to_owned()
-                        } else {
-                            cause_of(error)
-                        }),
-                    )
+                Ok(Err(error)) => {
+                    let recorded = failures.record(remote_failure_kind(&error), error);
+                    if recorded.is_err() {
+                        // The host has served the request, so it can serve the next request too.
+                        self.preferred.store(position, Ordering::Relaxed);
+                    }
+                    recorded?;
                 }
-                Err(error) if error.is_unreachable() => (1, Error::unavailable(cause_of(error))),
-                Err(ClientError::OutcomeUnknown { reason }) if request.is_repeatable() => {
-                    (2, Error::unavailable(reason))
+                Err(error) => {
+                    let kind = FailureKind::of(&error);
+                    let error = self.explain(host, error, safety).await;
+                    failures.record(kind, error)?;
                 }
-                Err(error) => return Err(error.into()),
-            };
-            if failure.0 > best.0 {
-                best = failure;
             }
         }
-        Err(best.1)
+        Err(failures.error().unwrap_or_else(|| Error::refused(NO_HOST)))
+    }
+
+    /// Converts the error of a call that got no response from the partitions of `host`.
+    async fn explain(
+        &self,
+        host: &ExtensionClient<AdminRequest>,
+        error: ClientError,
+        safety: RetrySafety,
+    ) -> Error {
+        match FailureKind::of(&error) {
+            FailureKind::HandshakeFailed => match self.within_timeout(host.is_served()).await {
+                Ok(false) => Error::refused(NO_PARTITIONS),
+                _ => Error::refused(cause_of(error)),
+            },
+            FailureKind::Unreachable => Error::unavailable(cause_of(error)),
+            FailureKind::NoResponse if safety == RetrySafety::ReadOnly => Error::unavailable(cause_of(error)),
+            _ => error.into(),
+        }
     }
 
     /// Returns true if any host serves partitions, and false if the hosts that respond serve none. Fails if no host responds.
     pub(super) async fn serve_partitions(&self) -> Result<bool, Error> {
         let mut responses: FuturesUnordered<_> =
             self.hosts.iter().map(|host| self.within_timeout(host.is_served())).collect();
-        let mut outcome = Err(Error::refused(NO_HOST));
+        let mut has_any_responded = false;
+        let mut failures = Failures::new(RetrySafety::ReadOnly);
         while let Some(response) = responses.next().await {
             match response {
                 Ok(true) => return Ok(true),
-                Ok(false) => outcome = Ok(false),
-                Err(error) => outcome = outcome.map_err(|_| Error::unavailable(cause_of(error))),
+                Ok(false) => has_any_responded = true,
+                Err(error) => failures.remember(FailureKind::of(&error), Error::unavailable(cause_of(error))),
             }
         }
-        outcome
+        if has_any_responded {
+            return Ok(false);
+        }
+        Err(failures.error().unwrap_or_else(|| Error::refused(NO_HOST)))
     }
 
     async fn within_timeout<T>(

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use consensus_api::internal::RetrySafety;
 use consensus_api::{GroupId, NodeId, StateMachine};
 use futures::StreamExt;
 use futures::stream::iter;
@@ -25,7 +26,7 @@ impl<S: Partition> Partitions<S> {
     /// [`Error::Unfinished`] after [`change_deadline`](crate::PartitionsConfig#structfield.change_deadline), with the group that is behind.
     pub async fn caught_up(&self) -> Result<(), Error> {
         let (context, mut done) = (self.context(), BTreeSet::new());
-        let mut attempts = context.attempts();
+        let mut attempts = context.attempts(RetrySafety::ReadOnly);
         loop {
             let outcome = self.check_replicas(&mut done).await;
             if attempts.is_over(outcome).await? {
@@ -70,7 +71,7 @@ impl<S: Partition> Partitions<S> {
         let is_taken = members.address(old) == Some(&address) || map.address(old) == address;
         self.add_host(new, if is_taken { "" } else { &address }).await?;
         self.change(Change::Drain(old)).await?;
-        let mut attempts = context.attempts();
+        let mut attempts = context.attempts(RetrySafety::Idempotent);
         while !attempts.is_over(self.take_over(old, new, &address).await).await? {}
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! The planning and the execution of a recovery, on the operator's host.
 
+use consensus_api::internal::RetrySafety;
 use consensus_api::{GroupId, NodeId};
 use futures::{StreamExt, stream};
 
@@ -81,7 +82,7 @@ struct Recovery<'a> {
 impl Recovery<'_> {
     async fn run(&self, first_map: Option<(NodeId, Map)>, freezes: Vec<RecoveryStep>) -> Result<(), Error> {
         let context = &*self.router.context;
-        let mut attempts = context.attempts();
+        let mut attempts = context.attempts(RetrySafety::Idempotent);
         if let Some((host, map)) = first_map {
             let generation = map.generation();
             self.router

@@ -19,7 +19,7 @@ use crate::partition::Partition;
 use crate::remote::config::RemoteConfig;
 use crate::remote::connection::Connector;
 use crate::remote::directory::Directory;
-use crate::remote::dispatcher::{Dispatcher, decode, reason_of};
+use crate::remote::dispatcher::{Dispatcher, decode};
 use crate::remote::host_channel::HostChannel;
 use crate::remote::protocol::Operation;
 use crate::remote::sequences::Sequences;
@@ -134,30 +134,27 @@ impl<S: Partition> RemotePartitions<S> {
     pub async fn propose(&self, command: S::Command) -> Result<S::Response, Error> {
         let (group, bytes) = (self.group_of(S::keys(&command)), encode(&command)?);
         drop(command);
-        let (dispatcher, clock) = (self.dispatcher(), &self.dispatcher().clock);
-        let (mut in_flight, mut attempts) =
-            (self.shared.sequences.begin(clock.wall()), dispatcher.attempts());
-        let error = loop {
-            let operation = Operation::CommandOnce { id: in_flight.id, command: bytes.clone() };
-            match dispatcher
-                .send(group, operation, &mut attempts)
-                .await
-                .and_then(|result| decode(result, true))
-            {
-                Ok(Once::Applied(response)) => return Ok(response),
-                Ok(Once::Forgotten) => return Err(Error::unknown(RESPONSE_NOT_KEPT)),
-                Ok(Once::Untimely { now_ms })
-                    if !attempts.may_have_happened && clock.now() < attempts.deadline =>
-                {
-                    in_flight.reissue(now_ms, clock.wall());
-                }
-                Ok(Once::Untimely { .. }) => break Error::unavailable(UNTIMELY),
-                // The partition of the first key has no record of the command, and no partition accepts the command any more.
-                Err(Error::Apart) => return Err(Error::Apart),
-                Err(error) => break error,
+        let dispatcher = self.dispatcher();
+        let clock = &dispatcher.clock;
+        let mut in_flight = self.shared.sequences.begin(clock.wall());
+        let operation_with = |id| Operation::CommandOnce { id, command: bytes.clone() };
+        let mut operation = operation_with(in_flight.id);
+        let mut attempts = dispatcher.attempts(&operation);
+        loop {
+            let result = dispatcher.send(group, operation, &mut attempts).await?;
+            let now_ms = match decode(result, true)? {
+                Once::Applied(response) => return Ok(response),
+                Once::Forgotten => return Err(Error::unknown(RESPONSE_NOT_KEPT)),
+                Once::Untimely { now_ms } => now_ms,
+            };
+            // With a new time, the partition could apply a command that it has already forgotten.
+            let retry = &attempts.retry;
+            if retry.failures.may_have_happened() || clock.now() >= retry.deadline() {
+                return Err(retry.failures.final_error(Error::unavailable(UNTIMELY)));
             }
-        };
-        Err(if attempts.may_have_happened { Error::unknown(reason_of(error)) } else { error })
+            in_flight.reissue(now_ms, clock.wall());
+            operation = operation_with(in_flight.id);
+        }
     }
 
     /// Executes a command at most once, like [`Partitions::propose`](crate::Partitions::propose). The partition keeps no record of the
@@ -168,8 +165,9 @@ impl<S: Partition> RemotePartitions<S> {
     pub async fn propose_at_most_once(&self, command: S::Command) -> Result<S::Response, Error> {
         let (group, bytes) = (self.group_of(S::keys(&command)), encode(&command)?);
         drop(command);
-        let dispatcher = self.dispatcher();
-        decode(dispatcher.send(group, Operation::Command(bytes), &mut dispatcher.attempts()).await?, true)
+        let operation = Operation::Command(bytes);
+        let mut attempts = self.dispatcher().attempts(&operation);
+        decode(self.dispatcher().send(group, operation, &mut attempts).await?, true)
     }
 
     /// Runs a linearizable query in the partition of its keys. The result includes every write to them that was acknowledged before this
@@ -234,8 +232,9 @@ impl<S: Partition> RemotePartitions<S> {
         };
         let bytes = encode(&query)?;
         drop(query);
-        let (dispatcher, operation) = (self.dispatcher(), Operation::Query { is_stale, span, query: bytes });
-        decode(dispatcher.send(group, operation, &mut dispatcher.attempts()).await?, false)
+        let operation = Operation::Query { is_stale, span, query: bytes };
+        let mut attempts = self.dispatcher().attempts(&operation);
+        decode(self.dispatcher().send(group, operation, &mut attempts).await?, false)
     }
 
     /// Returns the group of the first key.

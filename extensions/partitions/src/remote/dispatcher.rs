@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use consensus_api::internal::{Backoff, FailureKind, Retry, RetrySafety};
 use consensus_api::{Clock, ClusterId, GroupId, Payload, Time};
 use futures::StreamExt;
 use futures::future::{join, join_all};
@@ -16,27 +17,33 @@ use crate::remote::clock::ClusterClock;
 use crate::remote::config::RemoteConfig;
 use crate::remote::directory::{Directory, Target};
 use crate::remote::protocol::{Addresses, Description, Operation, Request, Response};
+use crate::retry::{reason_of, remote_failure_kind};
 use crate::timer::{sleep, sleep_until, unless};
 
-/// The backoff after the second failed attempt. It doubles, up to [`BACKOFF_MAX`]. The first retry is immediate.
-const BACKOFF_MIN: Duration = Duration::from_millis(5);
-const BACKOFF_MAX: Duration = Duration::from_millis(500);
+/// The backoff of a request, from its second failed attempt on. The first retry is immediate.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(500));
+/// The backoff while the client connects, after all configured addresses have failed.
+const CONNECT_BACKOFF: Backoff = Backoff::constant(Duration::from_millis(250));
 
 /// The state of a request across its attempts.
 pub(crate) struct Attempts {
-    pub(crate) deadline: Time,
+    pub(crate) retry: Retry<Error>,
+    /// The timeout of the next attempt.
     timeout: Duration,
     /// The address of each attempt.
     tried: Vec<Arc<str>>,
-    /// True if an attempt may have been executed, although its response has not arrived.
-    pub(crate) may_have_happened: bool,
 }
 
-/// The failure of an attempt before a host's response arrived.
-struct Undelivered {
-    error: Error,
-    /// True if a process has accepted the connection, but has not admitted this client.
-    is_handshake_failure: bool,
+/// The error of an attempt. The kind distinguishes the causes of [`Error::Unavailable`].
+pub(super) struct FailedAttempt {
+    kind: FailureKind,
+    pub(super) error: Error,
+}
+
+impl From<Error> for FailedAttempt {
+    fn from(error: Error) -> Self {
+        Self { kind: remote_failure_kind(&error), error }
+    }
 }
 
 /// The part of a remote client that does not depend on the state machine.
@@ -63,40 +70,38 @@ impl Dispatcher {
         self.directory().map.generation()
     }
 
-    /// Starts the timeout of a request.
-    pub(crate) fn attempts(&self) -> Attempts {
-        let RemoteConfig { request_timeout, attempt_timeout, .. } = self.config;
-        let deadline = self.clock.now() + request_timeout;
-        Attempts { deadline, timeout: attempt_timeout, tried: Vec::new(), may_have_happened: false }
+    /// Starts the timeout of a request for `operation`.
+    pub(crate) fn attempts(&self, operation: &Operation) -> Attempts {
+        let deadline = self.clock.now() + self.config.request_timeout;
+        let retry = Retry::new(retry_safety(operation), deadline, BACKOFF).first_retry_immediate();
+        Attempts { retry, timeout: self.config.attempt_timeout, tried: Vec::new() }
     }
 
     /// Probes all configured addresses concurrently, until a host responds. Fails at once if all of them reject this client.
     pub(crate) async fn connect(&self) -> Result<(), Error> {
         let deadline = self.clock.now() + self.config.request_timeout;
+        let mut retry = Retry::new(RetrySafety::ReadOnly, deadline, CONNECT_BACKOFF);
         loop {
             let seeds = self.directory().unhealthy();
             let probe = |seed| self.probe(seed, deadline.min(self.clock.now() + self.config.attempt_timeout));
             let mut probes: FuturesUnordered<_> = seeds.iter().map(probe).collect();
-            let (mut reasons, mut is_rejected) = (Vec::new(), true);
+            let mut reasons = Vec::new();
+            let mut is_rejected = true;
             while let Some(outcome) = probes.next().await {
-                let Err(Undelivered { error, is_handshake_failure }) = outcome else { return Ok(()) };
-                is_rejected &= is_handshake_failure;
+                let Err(FailedAttempt { kind, error }) = outcome else { return Ok(()) };
+                is_rejected &= kind == FailureKind::HandshakeFailed;
                 reasons.push(reason_of(error));
             }
+            let reason = reasons.join("; ");
             if is_rejected {
-                return Err(Error::refused(reasons.join("; ")));
+                return Err(Error::refused(reason));
             }
-            sleep_until(&*self.clock, deadline.min(self.clock.now() + BACKOFF_MAX / 2)).await;
-            if self.clock.now() >= deadline {
-                return Err(Error::unavailable(reasons.join("; ")));
-            }
+            self.back_off(&mut retry, FailureKind::Unavailable, Error::unavailable(reason)).await?;
         }
     }
 
-    /// Sends `operation` until a host returns its result or a permanent error, or the request times out. `group` selects the host.
-    ///
-    /// [`Operation::Command`] is not sent again after an unknown outcome. The error describes only the last attempt; see
-    /// [`Attempts::may_have_happened`] for the earlier attempts.
+    /// Sends `operation` until a host returns its result or a permanent error, or the request times
+    /// out. `group` selects the host. The error accounts for all of `attempts`.
     pub(crate) async fn send(
         &self,
         group: Option<GroupId>,
@@ -104,32 +109,31 @@ impl Dispatcher {
         attempts: &mut Attempts,
     ) -> Result<Bytes, Error> {
         let mut request = self.request(group, operation)?;
-        let mut is_repeatable = !matches!(request.operation, Operation::Command(_));
-        is_repeatable |= mutated("remote/unknown-outcome-repeated");
-        let mut backoff = Duration::ZERO;
+        let is_read_only = attempts.retry.failures.safety() == RetrySafety::ReadOnly;
         loop {
-            let error = match self.attempt(&request, attempts).await {
+            let FailedAttempt { kind, error } = match self.attempt(&request, attempts).await {
                 Ok(result) => return Ok(result),
-                Err(error @ Error::OutcomeUnknown { .. }) if request.operation.is_command() => {
-                    attempts.may_have_happened = true;
-                    attempts.may_have_happened &= !mutated("remote/unknown-outcome-forgotten");
-                    if !is_repeatable {
-                        return Err(error);
-                    }
-                    error
-                }
-                Err(error @ (Error::Unavailable { .. } | Error::OutcomeUnknown { .. } | Error::Stopped)) => {
-                    Error::unavailable(reason_of(error))
-                }
-                Err(error) => return Err(error),
+                Err(failed) => failed,
             };
-            sleep_until(&*self.clock, attempts.deadline.min(self.clock.now() + backoff)).await;
-            if self.clock.now() >= attempts.deadline {
-                return Err(error);
-            }
-            backoff = (backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
+            let error = match error {
+                // This holds for all attempts: the partition of the first key has no record of the
+                // command, and no partition accepts the command any more.
+                Error::Apart => return Err(error),
+                Error::Stopped => Error::unavailable(reason_of(error)),
+                Error::OutcomeUnknown { reason } if is_read_only => Error::unavailable(reason),
+                error => error,
+            };
+            self.back_off(&mut attempts.retry, kind, error).await?;
             request.cluster = self.directory().cluster;
         }
+    }
+
+    /// Records a failed attempt, and waits until the next attempt is due. Returns the error of the
+    /// request if there is no next attempt.
+    async fn back_off(&self, retry: &mut Retry<Error>, kind: FailureKind, error: Error) -> Result<(), Error> {
+        let delay = retry.record(kind, error, self.clock.now())?;
+        sleep(&*self.clock, delay).await;
+        retry.check_deadline(self.clock.now())
     }
 
     /// Returns the request for `operation`. Checks the size, because a host closes the connection at an oversized request.
@@ -142,15 +146,16 @@ impl Dispatcher {
     }
 
     /// Sends `request` to the best host once.
-    async fn attempt(&self, request: &Request, attempts: &mut Attempts) -> Result<Bytes, Error> {
+    async fn attempt(&self, request: &Request, attempts: &mut Attempts) -> Result<Bytes, FailedAttempt> {
         let target = self.directory().choose(request.group, &attempts.tried);
         let target =
             target.ok_or_else(|| Error::refused("the client knows no host; configure an address"))?;
         attempts.tried.push(target.address.clone());
-        let deadline = attempts.deadline.min(self.clock.now() + attempts.timeout);
+        let deadline = attempts.retry.deadline().min(self.clock.now() + attempts.timeout);
         let outcome = self.send_to(&target, request, deadline).await;
         if self.clock.now() >= deadline {
-            attempts.timeout = attempts.timeout.saturating_mul(2);
+            let timeouts = Backoff::new(self.config.attempt_timeout, Duration::MAX);
+            attempts.timeout = timeouts.after(attempts.timeout);
         }
         outcome
     }
@@ -161,9 +166,8 @@ impl Dispatcher {
         target: &Target,
         request: &Request,
         deadline: Time,
-    ) -> Result<Bytes, Error> {
-        let response = self.call(target, request, deadline).await;
-        let Response { epoch, leader, outcome } = response.map_err(|undelivered| undelivered.error)?;
+    ) -> Result<Bytes, FailedAttempt> {
+        let Response { epoch, leader, outcome } = self.call(target, request, deadline).await?;
         if let Some(group) = request.group {
             self.directory().record_leader(group, leader);
         }
@@ -178,7 +182,7 @@ impl Dispatcher {
             Ok(_) => self.directory().record_health(&target.address, true),
             _ => {}
         }
-        outcome
+        Ok(outcome?)
     }
 
     /// Fetches the map from `target` unless the client's map has reached `epoch`.
@@ -193,25 +197,31 @@ impl Dispatcher {
         unless(sleep_until(&*self.clock, deadline), fetch).await;
     }
 
+    /// Sends `request` to `target`, and waits for the response until `deadline`.
     async fn call(
         &self,
         target: &Target,
         request: &Request,
         deadline: Time,
-    ) -> Result<Response, Undelivered> {
+    ) -> Result<Response, FailedAttempt> {
         use consensus_api::Error as CallError;
         let response = unless(sleep_until(&*self.clock, deadline), target.connection.call(request)).await;
-        let is_handshake_failure = matches!(&response, Some(Err(error)) if error.is_handshake_failure());
-        let error = match response {
+        let failed = match response {
             Some(Ok(response)) => return Ok(response),
-            Some(Err(CallError::Stopped { cause })) => Error::unavailable(&*cause),
-            Some(Err(error)) => error.into(),
-            None => Error::unknown(format!("{} does not respond", target.address)),
+            Some(Err(error)) => {
+                let kind = FailureKind::of(&error);
+                let error = match error {
+                    CallError::Stopped { cause } => Error::unavailable(&*cause),
+                    other => other.into(),
+                };
+                FailedAttempt { kind, error }
+            }
+            None => Error::unknown(format!("{} does not respond", target.address)).into(),
         };
-        if !matches!(error, Error::Refused { .. }) {
+        if failed.kind != FailureKind::Permanent {
             self.directory().record_health(&target.address, false);
         }
-        Err(Undelivered { error, is_handshake_failure })
+        Err(failed)
     }
 
     /// Sends a request that a host serves without any partition, and decodes the result.
@@ -221,17 +231,17 @@ impl Dispatcher {
         cluster: Option<ClusterId>,
         operation: Operation,
         deadline: Time,
-    ) -> Result<T, Undelivered> {
+    ) -> Result<T, FailedAttempt> {
         let request = Request { cluster, group: None, operation };
         let outcome = self.call(target, &request, deadline).await?.outcome;
         outcome.and_then(|result| decode(result, false)).map_err(|error| {
             self.directory().record_health(&target.address, false);
-            Undelivered { error, is_handshake_failure: false }
+            error.into()
         })
     }
 
     /// Fetches a host's description, with its map if that map is newer. Success marks the endpoint as healthy.
-    async fn probe(&self, target: &Target, deadline: Time) -> Result<(), Undelivered> {
+    async fn probe(&self, target: &Target, deadline: Time) -> Result<(), FailedAttempt> {
         let (cluster, known_epoch) = {
             let directory = self.directory();
             (directory.cluster, directory.map.epoch())
@@ -294,13 +304,14 @@ pub(crate) fn decode<T: Payload>(result: Bytes, is_command: bool) -> Result<T, E
     })
 }
 
-/// Returns the cause of an error, without the statement about its effect.
-pub(crate) fn reason_of(error: Error) -> String {
-    match error {
-        Error::Unavailable { reason } | Error::Refused { reason } | Error::OutcomeUnknown { reason } => {
-            reason
-        }
-        Error::Stopped => "the partitions of the host have stopped".to_owned(),
-        other => other.to_string(),
+/// Returns the consequence of sending `operation` again after an attempt without a response.
+fn retry_safety(operation: &Operation) -> RetrySafety {
+    let mut is_repeatable = !matches!(operation, Operation::Command(_) | Operation::Call(_));
+    is_repeatable |= mutated("remote/unknown-outcome-repeated");
+    if !is_repeatable {
+        return RetrySafety::AtMostOnce;
     }
+    let mut has_effect = operation.is_command();
+    has_effect &= !mutated("remote/unknown-outcome-forgotten");
+    if has_effect { RetrySafety::Idempotent } else { RetrySafety::ReadOnly }
 }

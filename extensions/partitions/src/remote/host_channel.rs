@@ -32,7 +32,8 @@ impl HostChannel {
     pub async fn call<T: Payload>(&self, request: impl Payload, deadline: Time) -> Result<T, Error> {
         let operation = Operation::Call(request.into_bytes().map_err(Error::unreadable)?);
         let request = self.dispatcher.request(self.group, operation)?;
-        decode(self.dispatcher.send_to(&self.target, &request, deadline).await?, true)
+        let result = self.dispatcher.send_to(&self.target, &request, deadline).await;
+        decode(result.map_err(|failed| failed.error)?, true)
     }
 }
 

@@ -20,6 +20,7 @@ mod remote;
 mod remote_simulation;
 mod reports;
 mod restarts;
+mod retries;
 mod scripted;
 mod sockets;
 mod storages;

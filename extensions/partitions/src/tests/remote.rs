@@ -10,7 +10,8 @@ use ::tests::wait::Wait;
 use bytes::Bytes;
 use client::{
     AdminClient, ClientAccess, ClientCredentials, ClientListener, ClientListenerConfig, ClientTls, Endpoint,
-    ExtensionClient, ExtensionRequest, ListenerTls, Permission, Remote, Request as GroupRequest, Secret,
+    Extension, ExtensionClient, ExtensionRequest, ListenerTls, Permission, Remote, Request as GroupRequest,
+    Secret,
 };
 use consensus_api::{GroupId, NodeId, Payload, SessionOp};
 use futures::future::{join, join_all};
@@ -21,6 +22,7 @@ use tokio::time::{sleep, timeout};
 
 use super::actors::all_keys;
 use super::table::{Append, Lookup, Table};
+use crate::admin::protocol::{AdminRequest, ImportStep};
 use crate::remote::protocol::{Operation, Request, Response};
 use crate::shard::once::RequestId;
 use crate::{Error, Key, KeyRange, Map, Partitions, PartitionsAdmin, RemoteConfig, RemotePartitions, Span};
@@ -282,6 +284,43 @@ async fn host_refuses_unknown_requests_and_other_clusters() {
     assert_refused(admin(&addresses[..1]).report().await, "the endpoint serves no partitions");
     assert_eq!(admin(&addresses[..1]).is_partitioned().await, Ok(false));
     assert_eq!(admin(&addresses).is_partitioned().await, Ok(true));
+}
+
+/// An admin request whose response is empty, so that the client cannot decode it.
+#[derive(Serialize, Deserialize)]
+struct GarbledRequest(AdminRequest);
+
+impl ExtensionRequest for GarbledRequest {
+    const EXTENSION: &'static str = AdminRequest::EXTENSION;
+    type Response = ();
+}
+
+/// An admin service whose responses are lost.
+struct GarbledService;
+
+impl Extension for GarbledService {
+    type Request = GarbledRequest;
+
+    fn request_bytes_max(&self) -> usize {
+        1024
+    }
+
+    fn permission(&self, _: &GarbledRequest) -> Permission {
+        Permission::Read
+    }
+
+    async fn handle(&self, _: GarbledRequest, _: Permission) {}
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn admin_import_without_response_has_unknown_outcome() {
+    let cluster = Cluster::start(ClientAccess::default()).await;
+    cluster.members[&1].listener.add_extension(GarbledService);
+    let admin = PartitionsAdmin::remote("table", [cluster.address(1)], ClientCredentials::default());
+    let step = ImportStep::Begin(Span::Range(KeyRange::all()));
+    let error = admin.call::<bool>(AdminRequest::Import { id: 1, step }).await.unwrap_err();
+    assert!(error.may_have_happened(), "{error}");
+    assert_refused(admin.report().await, "does not decode");
 }
 
 #[test]

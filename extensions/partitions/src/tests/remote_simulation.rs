@@ -314,6 +314,22 @@ fn remote_command_without_response_has_unknown_outcome() {
 }
 
 #[test]
+fn remote_query_during_outage_returns_most_informative_error() {
+    let (mut world, ports) = (World::filled(Raft, 1, ClusterSpec::quiet(4)), Ports::default());
+    ports.open_all(&mut world.sim);
+    let error = world.on(4, async move |actor| {
+        let client = ports.connect(&actor.process, u64::MAX).await.unwrap();
+        // The first attempt reaches a host, and all later connections are refused.
+        let close = async {
+            actor.process.sleep(POLL / 2).await;
+            ports.is_cut.store(true, Relaxed);
+        };
+        futures::future::join(client.query(Lookup::Last("a".into())), close).await.0.unwrap_err()
+    });
+    assert_eq!(error, Error::unavailable("the connection broke"));
+}
+
+#[test]
 fn remote_client_with_wrong_clock_uses_time_of_hosts() {
     const YEAR_MS: i64 = 365 * 24 * 3_600_000;
     let (mut world, ports) = (World::filled(Raft, 1, ClusterSpec::quiet(5)), Ports::default());
