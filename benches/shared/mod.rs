@@ -2,7 +2,9 @@
 
 #[cfg(all(feature = "__engine", feature = "tcp", feature = "file"))]
 pub mod clusters;
+#[path = "../../tests/support/median.rs"]
 pub mod median;
+#[path = "../../tests/support/benchmark_process.rs"]
 pub mod process;
 pub mod sink;
 #[cfg(feature = "file")]

@@ -5,7 +5,7 @@
 
 #[cfg(target_os = "linux")]
 pub mod cluster;
-#[path = "../../shared/process.rs"]
+#[path = "../../../tests/support/benchmark_process.rs"]
 pub mod process;
 #[path = "../../shared/sync_latency.rs"]
 pub mod sync_latency;

@@ -5,10 +5,10 @@
 
 mod machine;
 #[allow(unreachable_pub, reason = "shared with other benchmarks")]
-#[path = "../../../../benches/shared/median.rs"]
+#[path = "../../../../tests/support/median.rs"]
 mod median;
 #[allow(dead_code, unreachable_pub, reason = "shared with other benchmarks")]
-#[path = "../../../../benches/shared/process.rs"]
+#[path = "../../../../tests/support/benchmark_process.rs"]
 mod process;
 mod relay;
 
