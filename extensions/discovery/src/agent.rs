@@ -10,11 +10,12 @@ use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use crate::assignment::Assignment;
-use crate::autopilot::{Policy, Presence};
 use crate::bootstrap::{Bootstrap, Candidate, InitialMembers, Message, Outbox, View};
 use crate::datagram::{Datagram, JoinOutcome, JoinRequest};
 use crate::gossip::Gossip;
 use crate::machine::{Machine, MachineId};
+use crate::policy::Policy;
+use crate::presence::Presence;
 use crate::profile::{Departure, Origin, Profile};
 use crate::records::Record;
 use crate::seeds::Seeds;

@@ -13,11 +13,11 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::agent::Agent;
 use crate::assignment::Assignment;
-use crate::autopilot::Presence;
 use crate::datagram::{BYTES_MAX, Cipher, JoinOutcome, JoinRequest};
 use crate::diagnosis::{self, Debounce, SeedName};
 use crate::error::DiscoveryError;
 use crate::machine::{Machine, MachineId};
+use crate::presence::Presence;
 use crate::profile::Departure;
 use crate::state_file::{State, StateFile};
 

@@ -56,6 +56,8 @@ mod error;
 mod gauges;
 mod gossip;
 mod machine;
+mod policy;
+mod presence;
 mod profile;
 mod records;
 mod seeds;

@@ -3,7 +3,7 @@
 //! The autopilot is pure decision logic, which [`task`] runs alongside a node. Gossip is only a hint. Each step is a membership change that
 //! a majority must commit. A member counts as dead only if the leader's own connection to it has also been down for `replace_after`.
 
-mod presence;
+mod presence_tracker;
 pub(crate) mod task;
 mod voters;
 
@@ -17,20 +17,10 @@ use consensus_api::health::{Condition, ProblemKind};
 use crate::datagram::JoinRequest;
 use crate::diagnosis::{OPEN_UDP, list};
 use crate::machine::Machine;
+use crate::policy::Policy;
 use crate::profile::Departure;
 
-pub(crate) use presence::{Presence, PresenceTracker};
-
-/// The settings of the autopilot.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Policy {
-    /// This machine's target number of voters.
-    pub(crate) voters: usize,
-    /// Time for which a member must be dead before it is removed. `None` disables removal.
-    pub(crate) replace_after: Option<Duration>,
-    /// Whether members are dialled at the addresses that gossip reports.
-    pub(crate) follows_moves: bool,
-}
+pub(crate) use presence_tracker::PresenceTracker;
 
 /// The state of a member, according to the membership and the local node's connections.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -106,6 +96,8 @@ pub(crate) enum Admission {
 
 /// Silence of a connected member after which its gossip counts as blocked. The connection to a dead machine stays open for about as long.
 const GOSSIP_SILENCE_MIN: Duration = Duration::from_secs(10);
+/// Longest gap between two polls that does not restart the autopilot's disconnection timers.
+const POLL_GAP_MAX: Duration = Duration::from_secs(3);
 /// Backoff before a failed step is retried, so that other steps can proceed.
 const BACKOFF: Duration = Duration::from_secs(5);
 
@@ -131,7 +123,7 @@ impl Autopilot {
     /// Records the current state of the members and of gossip. Followers also call this, so that a new leader need not restart its timers.
     pub(crate) fn observe(&mut self, now: Duration, members: Vec<Member>, machines: Vec<Machine>) {
         // After a gap, such as a process pause, the node cannot know which peers were connected, so the timers restart.
-        let is_continuous = now <= self.now + task::POLL_GAP_MAX;
+        let is_continuous = now <= self.now + POLL_GAP_MAX;
         let since = |node| self.disconnected.get(&node).copied().filter(|_| is_continuous).unwrap_or(now);
         let disconnected_members = members.iter().filter(|member| !member.is_connected);
         self.disconnected = disconnected_members.map(|member| (member.node, since(member.node))).collect();

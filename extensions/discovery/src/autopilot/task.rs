@@ -10,16 +10,15 @@ use node::{HealthCheckGuard, Node, Status};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use super::{Admission, Autopilot, Member, Policy, PresenceTracker, Step};
+use super::{Admission, Autopilot, Member, PresenceTracker, Step};
 use crate::datagram::{JoinOutcome, JoinRequest};
 use crate::diagnosis::Debounce;
 use crate::driver::{AssignmentState, Command};
 use crate::machine::Machine;
+use crate::policy::Policy;
 
 /// Interval at which the task polls the node's status and gossip.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Longest gap between 2 polls that does not restart the autopilot's disconnection timers.
-pub(crate) const POLL_GAP_MAX: Duration = Duration::from_secs(3);
 /// Maximum lag, in log entries, of a learner that counts as caught up.
 const LAG_MAX: u64 = 1000;
 /// Durations of silence at which a warning about a suspected member is issued.

@@ -14,10 +14,10 @@ use tests::{ClusterSetup, TcpNetwork};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
-use crate::autopilot::Policy;
 use crate::autopilot::task::Task;
 use crate::datagram::JoinRequest;
 use crate::machine::{Machine, MachineId};
+use crate::policy::Policy;
 use crate::profile::{Departure, Profile};
 
 /// Returns random machine reports, with arbitrary nodes and states at any of `addresses`.

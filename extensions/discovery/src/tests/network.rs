@@ -8,9 +8,10 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use crate::agent::{Agent, Location};
-use crate::autopilot::{Autopilot, Policy, PresenceTracker};
+use crate::autopilot::{Autopilot, PresenceTracker};
 use crate::datagram::Datagram;
 use crate::machine::MachineId;
+use crate::policy::Policy;
 use crate::profile::Profile;
 use crate::seeds::Seeds;
 use crate::state_file::State;

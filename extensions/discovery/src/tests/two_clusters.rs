@@ -6,11 +6,11 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
 use crate::agent::{Agent, Location};
-use crate::autopilot::Policy;
 use crate::bootstrap::{InitialMembers, Message};
 use crate::datagram::{Datagram, JoinOutcome, JoinRequest};
 use crate::gossip::GossipMessage;
 use crate::machine::MachineId;
+use crate::policy::Policy;
 use crate::profile::Profile;
 use crate::records::Record;
 use crate::seeds::Seeds;

@@ -1,19 +1,10 @@
-//! [`Presence`]: decides whether a machine rejoins after its node was removed.
+//! [`PresenceTracker`]: decides whether a machine rejoins after its node was removed.
 
 use std::time::Duration;
 
 use consensus_api::Index;
 
-/// The membership state of a machine's node.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Presence {
-    Member,
-    /// The node was removed while it was running, so the removal was intended. The machine stays out until it is restarted.
-    Left,
-    /// The node was absent and has found no leader since. Members reject a node that they removed meanwhile, so the machine asks to be added
-    /// as a learner. The request has no effect if the node is still a member.
-    Returning,
-}
+use crate::presence::Presence;
 
 /// Time after the end of an absence in which a removal is still attributed to that absence.
 const REMOVAL_GRACE: Duration = Duration::from_secs(10);

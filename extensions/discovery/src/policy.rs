@@ -1,0 +1,14 @@
+//! [`Policy`]: the settings by which a machine manages the membership.
+
+use std::time::Duration;
+
+/// The settings of the autopilot.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Policy {
+    /// This machine's target number of voters.
+    pub(crate) voters: usize,
+    /// Time for which a member must be dead before it is removed. `None` disables removal.
+    pub(crate) replace_after: Option<Duration>,
+    /// Whether members are dialled at the addresses that gossip reports.
+    pub(crate) follows_moves: bool,
+}
