@@ -23,8 +23,9 @@ use crate::disk_partition::{DiskPartition, Page};
 use crate::handle::Partitions;
 use crate::image::Spool;
 use crate::key::KeyRange;
+use crate::shard::backend::{Disk, EncodedPage, PageError};
 use crate::shard::database;
-use crate::shard::factory::{Disk, EncodedPage, Factory, PageError};
+use crate::shard::factory::Factory;
 use crate::shard::request::encode_with_header;
 
 const GROUP: &str = "group-";

@@ -2,17 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::{NodeId, OptionError, StateMachine, options};
-use node::Node;
-use tokio::net::ToSocketAddrs;
+use consensus_api::{NodeId, OptionError, options};
 
 use crate::page_tls::PageTls;
 use crate::password::PagePassword;
-use crate::server::StatusPage;
 
 options! {
     /// Options of a status page.
@@ -57,19 +53,6 @@ options! {
 }
 
 impl StatusPageConfig {
-    /// Opens a status page for `node`. With port 0, the system chooses the port.
-    ///
-    /// # Errors
-    /// The system's error, such as an address in use; or [`InvalidInput`](io::ErrorKind::InvalidInput) for an option outside of its
-    /// range.
-    pub async fn open<S: StateMachine, D: 'static>(
-        self,
-        address: impl ToSocketAddrs,
-        node: Node<S, D>,
-    ) -> io::Result<StatusPage> {
-        StatusPage::open_for_source(self, address, Arc::new(node), None).await
-    }
-
     fn check_consistency(&self) -> Result<(), OptionError> {
         if self.ready_max >= self.connection_max {
             let problem = format!("is {:?}; it must be less than connection_max", self.ready_max);

@@ -34,6 +34,21 @@ pub struct StatusPage {
     accepting: JoinHandle<()>,
 }
 
+impl StatusPageConfig {
+    /// Opens a status page for `node`. With port 0, the system chooses the port.
+    ///
+    /// # Errors
+    /// The system's error, such as an address in use; or [`InvalidInput`](io::ErrorKind::InvalidInput) for an option outside of its
+    /// range.
+    pub async fn open<S: StateMachine, D: 'static>(
+        self,
+        address: impl ToSocketAddrs,
+        node: Node<S, D>,
+    ) -> io::Result<StatusPage> {
+        StatusPage::open_for_source(self, address, Arc::new(node), None).await
+    }
+}
+
 impl StatusPage {
     /// Opens the page with default options. With port 0, the system chooses the port.
     ///

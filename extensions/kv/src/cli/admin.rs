@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 
 use crate::cli::options::AdminOptions;
 use crate::credentials::client_tls_from;
-use crate::protocol::admin::AdminRequest;
+use crate::protocol::admin_request::AdminRequest;
 use crate::server::passwords;
 
 /// Maximum size of a reply, in bytes.

@@ -14,7 +14,7 @@ use crate::credentials::Credentials;
 use crate::member::discovery::DiscoveryOptions;
 use crate::member::http::Http;
 use crate::member::options::MemberOptions;
-use crate::protocol::admin::AdminRequest;
+use crate::protocol::admin_request::AdminRequest;
 use crate::units::{connect_address, listen_address, member_id, name};
 
 /// A replicated key-value store for clients of the Redis protocol. Without a subcommand, runs 3 nodes on this machine, with clients at the

@@ -1,4 +1,4 @@
-//! Argument parsers for the commands that need more than a line in the [command table](super::request::TABLE).
+//! Argument parsers for the commands that need more than a line in the [command table](super::table::TABLE).
 
 use bytes::Bytes;
 
@@ -6,9 +6,9 @@ use crate::clock;
 use crate::protocol::decimal::Decimal;
 use crate::protocol::limits::Limits;
 use crate::protocol::read_modify_write::{Change, ReadModifyWrite};
-use crate::protocol::reply::Reply;
+use crate::protocol::reply::{Reply, wrong_arity};
 use crate::protocol::reply_format::ReplyFormat;
-use crate::protocol::request::{Composed, Request, wrong_arity};
+use crate::protocol::request::{Composed, Request};
 use crate::protocol::ttl::Expiry;
 use crate::state::command::{Condition, Lifetime, Query, Set, SetAnswer, Step};
 use crate::state::integer;

@@ -7,7 +7,6 @@ use std::io::Write;
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate::{Error, Status};
 
-use crate::protocol::request::truncated;
 use crate::state::command::{Refusal, Response};
 use crate::state::keyspace::cursor_of;
 
@@ -195,6 +194,16 @@ pub(crate) fn no_leader_suffix(error: &Error, why_no_leader: impl FnOnce() -> Op
     let Some(reason) = why_no_leader() else { return String::new() };
     let cut = if reason.len() > REASON_BYTES_MAX { " ..." } else { "" };
     format!("; {}{cut}", truncated(reason.as_bytes(), REASON_BYTES_MAX))
+}
+
+/// Returns the error for the command `name` with too few or too many arguments.
+pub(crate) fn wrong_arity(name: &str) -> Reply {
+    Reply::error(format!("ERR wrong number of arguments for '{name}' command"))
+}
+
+/// Returns at most the first `bytes_max` bytes, as text.
+pub(crate) fn truncated(bytes: &[u8], bytes_max: usize) -> String {
+    String::from_utf8_lossy(&bytes[..bytes.len().min(bytes_max)]).into_owned()
 }
 
 #[cfg(test)]

@@ -1,7 +1,6 @@
 //! Redis commands that this server does not support. Their errors name the missing feature.
 
-use crate::protocol::reply::Reply;
-use crate::protocol::request::truncated;
+use crate::protocol::reply::{Reply, truncated};
 
 /// Each missing feature, as the error names it, and its commands.
 const UNSUPPORTED: &[(&str, &str)] = &[

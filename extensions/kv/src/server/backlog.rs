@@ -12,7 +12,7 @@ use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::server::connection::CloseReason;
+use crate::server::close_reason::CloseReason;
 
 /// Number of bytes that each client may buffer without counting towards the [`Backlog`].
 pub(crate) const UNCOUNTED_BYTES: usize = 16 << 10;

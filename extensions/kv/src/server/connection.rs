@@ -12,7 +12,6 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
@@ -22,6 +21,7 @@ use crate::protocol::request::Request;
 use crate::protocol::transaction::Transaction;
 use crate::server::Server;
 use crate::server::backlog::{ReplyBuffer, UNCOUNTED_BYTES};
+use crate::server::close_reason::CloseReason;
 use crate::server::info::includes_keyspace;
 use crate::server::pipeline::Pipeline;
 use crate::server::session::Session;
@@ -57,27 +57,6 @@ enum State {
     /// After QUIT or a protocol error: further input is ignored, and the connection closes after the pending replies.
     Closing,
     /// The client sent an HTTP request. The connection closes without a reply.
-    Http,
-}
-
-/// The reason why a connection ended abnormally.
-#[derive(Debug, Error)]
-pub(crate) enum CloseReason {
-    #[error(transparent)]
-    Io(#[from] io::Error),
-    #[error(
-        "it read no replies for a minute; make it read while it sends, or raise --answers-bytes-max for long pipelines"
-    )]
-    Stalled,
-    #[error("it did not complete the TLS handshake and authenticate within 10 s")]
-    Unauthenticated,
-    #[error(
-        "it had not completed the TLS handshake or authenticated, and was evicted for a new client; --connections-max is the limit"
-    )]
-    Evicted,
-    #[error(
-        "it sent an HTTP request: a web page may have tried to send commands from the browser of somebody in this network"
-    )]
     Http,
 }
 

@@ -3,9 +3,11 @@
 //! Each client is a task on the node's single-threaded runtime, so no thread is woken between a client and the node.
 
 mod backlog;
+mod close_reason;
 mod connection;
 pub(crate) mod handshake;
 mod info;
+mod info_keyspace;
 pub(crate) mod passwords;
 mod pipeline;
 pub(crate) mod query;
@@ -32,7 +34,8 @@ use crate::console;
 use crate::credentials::ListenerTls;
 use crate::protocol::limits::Limits;
 use crate::server::backlog::Backlog;
-use crate::server::connection::{CloseReason, Connection, close};
+use crate::server::close_reason::CloseReason;
+use crate::server::connection::{Connection, close};
 use crate::server::handshake::throttled;
 use crate::server::passwords::Passwords;
 use crate::server::session::Session;

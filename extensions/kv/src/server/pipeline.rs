@@ -31,7 +31,7 @@ use crate::protocol::reply::{Protocol, Reply};
 use crate::protocol::reply_format::ReplyFormat;
 use crate::protocol::request::Request;
 use crate::protocol::transaction::{Queue, QueuedReply, TransactionControl, exec_reply};
-use crate::server::info::with_keyspace;
+use crate::server::info_keyspace::with_keyspace;
 use crate::server::query::{range_reply, read_range};
 use crate::state::command::{Command, Query, Response, Step};
 use crate::state::store::{Store, Undecided};

@@ -10,15 +10,13 @@ use quorate::client::Permission;
 use crate::protocol::help;
 use crate::protocol::limits::Limits;
 use crate::protocol::read_level::Level;
-use crate::protocol::reply::{Protocol, Reply};
-use crate::protocol::request::{Entry, Request, TABLE, find, truncated, wrong_arity};
+use crate::protocol::reply::{Protocol, Reply, truncated, wrong_arity};
+use crate::protocol::request::Request;
+use crate::protocol::table::{Entry, TABLE, find};
 use crate::server::Server;
-use crate::server::info::info;
+use crate::server::info::{REDIS_VERSION, info};
 use crate::state::glob;
 use crate::state::integer;
-
-/// The Redis version that the server reports. Some clients check the version before they use a command.
-pub(crate) const REDIS_VERSION: &str = "7.0.0";
 
 /// The settings and the permission of a connection.
 #[derive(Debug)]

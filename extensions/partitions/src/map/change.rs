@@ -13,11 +13,8 @@ use crate::map::placement::{Placement, Stage};
 use crate::map::plan::Move;
 use crate::map::recovery::RecoveryStep;
 use crate::map::zones::Zones;
-use crate::map::{HostEntry, Map, MapEntry, Split};
+use crate::map::{ALLOCATED_GROUPS_MAX, HostEntry, Map, MapEntry, Split};
 use crate::mutation::mutated;
-
-/// Maximum number of group ids that the map allocates. Higher ids belong to the host.
-pub(super) const ALLOCATED_GROUPS_MAX: u32 = 1 << 31;
 
 /// A command of the map. Add new variants at the end: logs store the variant indexes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -20,6 +20,9 @@ use crate::key::Key;
 use crate::map::placement::{Placement, Stage};
 use crate::span::{Span, slot_of};
 
+/// Maximum number of group ids that the map allocates. Higher ids belong to the host.
+const ALLOCATED_GROUPS_MAX: u32 = 1 << 31;
+
 /// A version of the partition map. *Patterns of Distributed Systems*, "Consistent Core".
 ///
 /// Every key has exactly one partition in the map; the map is empty until the first host has started. A map may be stale: only a
@@ -151,7 +154,7 @@ impl Map {
 
     /// Returns true if a map may allocate this group id.
     pub(crate) fn is_partition_id(group: GroupId) -> bool {
-        group.0.checked_sub(Self::FIRST_GROUP.0).is_some_and(|number| number < change::ALLOCATED_GROUPS_MAX)
+        group.0.checked_sub(Self::FIRST_GROUP.0).is_some_and(|number| number < ALLOCATED_GROUPS_MAX)
     }
 
     pub(crate) fn partition_in(&self, group: GroupId) -> Option<&MapEntry> {

@@ -22,8 +22,8 @@ use crate::map::{MapEntry, Split};
 use crate::mutation::mutated;
 use crate::reconciler::take_step;
 use crate::router::Router;
+use crate::shard::backend::PageError;
 use crate::shard::contents::{AnyShard, Contents, Source};
-use crate::shard::factory::PageError;
 use crate::shard::transfer::{Manifest, Progress, Step, chunk_capacity};
 use crate::span::Span;
 

@@ -8,7 +8,7 @@ use crate::chunks::ChunkReader;
 use crate::key::{Key, KeyRange};
 use crate::mutation::mutated;
 use crate::partition::Partition;
-use crate::shard::factory::{Disk, Empty};
+use crate::shard::backend::{Disk, Empty};
 use crate::shard::import::Import;
 use crate::shard::metadata::Metadata;
 use crate::shard::once::{Once, RequestId};

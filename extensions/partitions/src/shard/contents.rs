@@ -10,7 +10,7 @@ use crate::image::{Image, Spool};
 use crate::impediment::Impediment;
 use crate::key::{Key, KeyRange};
 use crate::partition::Partition;
-use crate::shard::factory::{EncodedPage, PageError};
+use crate::shard::backend::{EncodedPage, PageError};
 use crate::shard::import::Import;
 use crate::shard::metadata::Metadata;
 use crate::shard::responses::Responses;

@@ -22,7 +22,7 @@ use consensus_api::{Failure, Index, LogTime};
 use crate::mutation::mutated;
 use crate::partition::Partition;
 use crate::shard::apply::{Applying, UserState};
-use crate::shard::factory::Disk;
+use crate::shard::backend::Disk;
 use crate::shard::metadata::Metadata;
 use crate::shard::request::ShardCommand;
 use crate::shard::responses::{self, BUCKETS, Responses, Times};

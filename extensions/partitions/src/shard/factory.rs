@@ -2,76 +2,17 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use consensus_api::database::{ExportFn, Records};
 use consensus_api::{Failure, GroupId, OptionError, StateMachine};
 use node::AnyNode;
 
-use crate::image::Spool;
-use crate::key::{Key, KeyRange};
 use crate::partition::Partition;
+use crate::shard::backend::{Disk, Empty};
 use crate::shard::{Shard, database};
-
-/// A function that creates an empty state machine.
-pub(crate) type Empty<S> = Arc<dyn Fn() -> S + Send + Sync>;
 
 /// The source of a host's shards.
 pub(crate) enum Factory<S> {
     Memory(Empty<S>),
     Disk(Arc<dyn Disk<S>>),
-}
-
-/// The directories of a host's states on disk, and the operations that a shard needs on such a state. All methods may block.
-pub(crate) trait Disk<S: StateMachine>: Send + Sync {
-    /// Opens the state of `group`. Without a log, the state is new.
-    fn open(&self, group: GroupId, has_log: bool) -> Result<S, Failure>;
-
-    /// Returns the groups that have a directory. Does not block.
-    fn groups(&self) -> Vec<GroupId>;
-
-    /// Removes the directory of `group`, if it exists.
-    fn remove(&self, group: GroupId) -> Result<(), Failure>;
-
-    /// Returns the command that deletes the keys of `range`.
-    fn delete(&self, range: KeyRange) -> S::Command;
-
-    /// Returns the first page of `range`, or `None` if the state has no key in `range`.
-    fn page(&self, state: &S, range: &KeyRange, bytes_max: usize) -> Result<Option<EncodedPage>, PageError>;
-
-    /// Takes a view of `state`, and returns the function that copies the view with `records`. No command may be applied during this call.
-    fn export_with(&self, state: &S, version: u32, records: Records) -> Result<ExportFn, Failure>;
-
-    /// Runs `export`, and writes the pages of `range` in the copy to a temporary file. Also returns the highest version that a page needs.
-    fn spool(&self, export: ExportFn, range: KeyRange, bytes_max: usize) -> Result<(Spool, u32), Failure>;
-}
-
-/// A [`Page`](crate::Page) with its command encoded.
-pub(crate) struct EncodedPage {
-    pub(crate) command: Bytes,
-    /// The version of the user's state machine that the command needs.
-    pub(crate) version: u32,
-    pub(crate) next: Option<Key>,
-}
-
-/// The reason why a page cannot be copied.
-#[derive(Debug)]
-pub(crate) enum PageError {
-    /// A later attempt may succeed.
-    Unreadable(Failure),
-    /// The encoding refuses the command of the page, usually for its size. Every attempt fails until the keys change.
-    Unencodable(Failure),
-}
-
-impl From<Failure> for PageError {
-    fn from(failure: Failure) -> Self {
-        Self::Unreadable(failure)
-    }
-}
-
-impl From<PageError> for Failure {
-    fn from((PageError::Unreadable(failure) | PageError::Unencodable(failure)): PageError) -> Self {
-        failure
-    }
 }
 
 impl<S: Partition> Factory<S> {

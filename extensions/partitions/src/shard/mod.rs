@@ -10,6 +10,9 @@
 //! applied such a command, and a host proposes such a command only once all hosts are upgraded.
 
 mod apply;
+mod apply_import;
+mod apply_transfer;
+pub(crate) mod backend;
 pub(crate) mod contents;
 pub(crate) mod database;
 pub(crate) mod factory;
@@ -34,8 +37,8 @@ use consensus_api::{ApplyContext, Failure, LogTime, StateMachine};
 use crate::mutation::mutated;
 use crate::partition::Partition;
 use crate::shard::apply::{Applying, UserState};
+use crate::shard::backend::Empty;
 use crate::shard::database::DiskView;
-use crate::shard::factory::Empty;
 use crate::shard::metadata::Metadata;
 use crate::shard::request::{Content, Reply, ShardCommand, ShardQuery};
 use crate::shard::responses::Responses;

@@ -7,8 +7,8 @@ use consensus_api::{Failure, Snapshot, Time};
 use crate::key::{Key, KeyRange};
 use crate::map::Map;
 use crate::partition::Partition;
+use crate::shard::backend::Disk;
 use crate::shard::contents::{AnyShard, Deferred};
-use crate::shard::factory::Disk;
 use crate::shard::usage::Measurement;
 use crate::shard::{Shard, Storage};
 

@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::mutation::mutated;
 use crate::protocol::{Answer, Lease, Limits, Query, Step, TabletStatus, Usage};
 use crate::route::Freshness;
-use crate::tablet::COLLECTED_BYTES_MIN;
+use crate::tablet::collection::COLLECTED_BYTES_MIN;
 use crate::time::millis;
 
 /// The sequence of ticket renewals that the previous sweep found in each partition, by a key of the partition.

@@ -1,5 +1,6 @@
 //! [`Tablet`]: the state machine of one partition of a table. It is deterministic: its only clock input is log time.
 
+pub(crate) mod collection;
 mod format;
 mod holds;
 mod load;
@@ -26,6 +27,7 @@ use imbl::OrdMap;
 use quorate_partitions::{Impediment, Key, KeyRange, Partition};
 use serde::{Deserialize, Serialize};
 
+use self::collection::{COLLECTED_MAX, COLLECTED_PER_KEY};
 use self::format::{Tablet0, Tablet1};
 use self::holds::Holds;
 use self::load::Load;
@@ -44,15 +46,6 @@ use crate::protocol::{
 use crate::range::covers;
 use crate::time::{HybridClock, HybridTime};
 
-/// Number of old records that a command collects for each of its keys. A key adds fewer records than this.
-const COLLECTED_PER_KEY: usize = 4;
-/// Number of records that [`Step::Collect`] removes at once.
-const COLLECTED_MAX: usize = 1024;
-/// Number of additional records that a command removes while a byte limit is exceeded. Even the smallest records add up to more bytes
-/// than a command can add.
-const EXCESS_COLLECTED_MAX: usize = TRANSACTION_BYTES_MAX / 128;
-/// Bytes of history, and of outcomes, that a command removes at least while the byte limit is exceeded.
-pub(crate) const COLLECTED_BYTES_MIN: u64 = TRANSACTION_BYTES_MAX as u64;
 /// Key count above which the tablet is applied on a thread instead of the node's task. A split visits all keys, and would delay heartbeats.
 const INLINE_KEYS_MAX: usize = 1 << 16;
 /// History size above which the tablet is applied on a thread. A split processes history faster than keys. The default

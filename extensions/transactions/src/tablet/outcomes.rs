@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::mutation::mutated;
 use crate::name::{Attempt, TransactionName};
 use crate::protocol::{Commit, Keys, Limits, Unsettled, Verdict};
-use crate::tablet::EXCESS_COLLECTED_MAX;
+use crate::tablet::collection::EXCESS_COLLECTED_MAX;
 use crate::tablet::ord_map;
 use crate::time::HybridTime;
 

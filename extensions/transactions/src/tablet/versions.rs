@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::mutation::mutated;
 use crate::protocol::{Limits, Version, Write};
-use crate::tablet::EXCESS_COLLECTED_MAX;
+use crate::tablet::collection::EXCESS_COLLECTED_MAX;
 use crate::tablet::holds::Holds;
 use crate::tablet::ord_map;
 use crate::tablet::version_map::{VersionMap, version_bytes};
