@@ -18,13 +18,12 @@ use tokio::io::{self, AsyncRead, AsyncSeek, AsyncSeekExt, AsyncWrite, ReadBuf, d
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
+use crate::console::print;
 use crate::failure::Failure;
-use crate::new_member::printable_lines;
 use crate::options::Options;
 use crate::paced;
-use crate::print;
 use crate::target;
-use crate::text::printable;
+use crate::text::{printable, printable_lines};
 
 /// Returns whether `file` stands for standard input or standard output.
 pub(crate) fn is_stream(file: &Path) -> bool {

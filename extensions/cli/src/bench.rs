@@ -15,8 +15,8 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use crate::backup::interruption;
+use crate::console::print;
 use crate::options::Options;
-use crate::print;
 use crate::text::printable;
 
 /// Maximum bytes of the writes in flight.

@@ -1,9 +1,10 @@
 //! Membership changes and leadership transfer, with confirmation of risky removals and a progress bar for catch-up.
 
-use std::io::{self, BufRead, IsTerminal, Write};
 use std::time::Duration;
 
+use clap::Subcommand;
 use indicatif::{ProgressBar, ProgressStyle};
+use program::address;
 use quorate::admin::{AdminClient, Membership};
 use quorate::health::Contact;
 use quorate::runtime::Role;
@@ -11,18 +12,65 @@ use quorate::transport::ConnectionState;
 use quorate::{Error, NodeId};
 use serde_json::json;
 
+use crate::console::{confirm, print};
 use crate::failure::Failure;
-use crate::options::{Command, Options};
-use crate::print;
+use crate::options::{Options, node_id};
 use crate::text::{number, printable};
 
 /// Interval at which the progress of a catching-up node is polled.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Executes the change that `options.command` requests, and prints the result.
-pub(crate) async fn execute(admin: &AdminClient, options: &Options) -> Result<(), Failure> {
-    let done = match &options.command {
-        Command::Add { id, address, learner } => {
+/// The commands that change the membership or the leader.
+#[derive(Subcommand, Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Change {
+    /// Add a running node that waits to join, and make it a voter once it has caught up
+    Add {
+        /// The node's ID
+        #[arg(value_parser = node_id)]
+        id: NodeId,
+        /// The node's address for other members
+        #[arg(value_name = "HOST:PORT", value_parser = address::advertised)]
+        address: String,
+        /// Add the node as a learner, without a vote
+        #[arg(long)]
+        learner: bool,
+    },
+    /// Make a learner a voter, once it has caught up
+    Promote {
+        /// The learner's ID
+        #[arg(value_parser = node_id)]
+        id: NodeId,
+    },
+    /// Remove a member
+    Remove {
+        /// The member's ID
+        #[arg(value_parser = node_id)]
+        id: NodeId,
+        /// Remove it even if no majority of the remaining voters responds. Nothing commits until enough of them are back
+        #[arg(long)]
+        force: bool,
+    },
+    /// Change the address at which the members reach a node
+    Address {
+        /// The node's ID
+        #[arg(value_parser = node_id)]
+        id: NodeId,
+        /// The node's new address
+        #[arg(value_name = "HOST:PORT", value_parser = address::advertised)]
+        address: String,
+    },
+    /// Transfer leadership
+    Transfer {
+        /// The new leader's ID; by default the best candidate
+        #[arg(value_parser = node_id)]
+        id: Option<NodeId>,
+    },
+}
+
+/// Executes `change`, and prints the result.
+pub(crate) async fn execute(admin: &AdminClient, change: &Change, options: &Options) -> Result<(), Failure> {
+    let done = match change {
+        Change::Add { id, address, learner } => {
             admin.add_learner(*id, address).await.map_err(Failure::of_change)?;
             if *learner {
                 format!("Node {id} is a learner.")
@@ -34,11 +82,11 @@ pub(crate) async fn execute(admin: &AdminClient, options: &Options) -> Result<()
                 format!("Node {id} is a voter.")
             }
         }
-        Command::Promote { id } => {
+        Change::Promote { id } => {
             with_catch_up_progress(admin, *id, admin.promote(*id)).await.map_err(Failure::of_change)?;
             format!("Node {id} has a vote.")
         }
-        Command::Remove { id, force } => {
+        Change::Remove { id, force } => {
             let members = admin.members().await.map_err(|error| {
                 format!("nothing was changed, because the members cannot be read: {error}")
             })?;
@@ -51,11 +99,11 @@ pub(crate) async fn execute(admin: &AdminClient, options: &Options) -> Result<()
                 if options.group.is_some() { "Remove its replica from its host." } else { "Shut it down." };
             format!("Node {id} is no longer a member. {advice}")
         }
-        Command::Address { id, address } => {
+        Change::Address { id, address } => {
             admin.set_address(*id, address).await.map_err(Failure::of_change)?;
             format!("The members reach node {id} at {}.", printable(address))
         }
-        Command::Transfer { id } => {
+        Change::Transfer { id } => {
             admin.transfer_leadership(*id).await.map_err(Failure::of_change)?;
             let leader = match id {
                 Some(id) => Some(*id),
@@ -66,7 +114,6 @@ pub(crate) async fn execute(admin: &AdminClient, options: &Options) -> Result<()
                 None => "Another node leads.".to_owned(),
             }
         }
-        other => return Err(format!("{other:?} changes nothing").into()),
     };
     let done = if options.json {
         options.json_in_group(json!({ "done": done })).to_string()
@@ -135,20 +182,6 @@ fn removal_warning(members: &Membership, id: NodeId, forced: bool, unfit_nodes: 
     (reachable <= majority).then(|| {
         format!("{reachable} of the {count} remaining voters are healthy: the next failure of a voter stops the cluster.{learners}")
     })
-}
-
-/// Asks for confirmation on the terminal if there is a `warning` and `--yes` is absent.
-pub(crate) fn confirm(warning: Option<&str>, options: &Options) -> Result<(), String> {
-    let Some(warning) = warning.filter(|_| !options.yes) else { return Ok(()) };
-    if !io::stdin().is_terminal() {
-        return Err(format!("{warning} Nothing was changed; add --yes to do it."));
-    }
-    eprint!("{warning} Continue? [y/N] ");
-    let _ = io::stderr().flush();
-    let mut answer = String::new();
-    io::stdin().lock().read_line(&mut answer).map_err(|error| error.to_string())?;
-    let agrees = ["y", "yes"].contains(&answer.trim().to_lowercase().as_str());
-    if agrees { Ok(()) } else { Err("nothing was changed".to_owned()) }
 }
 
 /// Awaits `change`, and meanwhile shows the replication progress of node `id` on the terminal.

@@ -9,8 +9,8 @@ use quorate::{Index, NodeId};
 use quorate_partitions::is_log_of_recovered_map;
 use serde_json::{Value, json};
 
+use crate::console::print;
 use crate::options::Options;
-use crate::print;
 use crate::survey::{ClusterSurvey, without_outcome};
 use crate::text::{number, printable};
 

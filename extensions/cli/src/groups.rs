@@ -7,8 +7,8 @@ use quorate::admin::GroupStatus;
 use quorate::host::GroupId;
 use serde_json::{Value, json};
 
+use crate::console::print;
 use crate::options::Options;
-use crate::print;
 use crate::survey::endpoint_error;
 use crate::text::{number, printable, table};
 

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use storage_file::StoppedLog;
 
 use crate::options::{Options, node_id};
-use crate::text::printable;
+use crate::text::printable_lines;
 
 /// The new cluster, and the member of it whose directory is created.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -118,9 +118,4 @@ pub(crate) fn done_json(member: &NewMember, engine: EngineKind, state: Option<&P
         "log_directory": member.directory.display().to_string(),
         "state_directory": state.map(|state| state.display().to_string()),
     })
-}
-
-/// Escapes the control characters in each line of `text`, and ends each line with a line feed.
-pub(crate) fn printable_lines(text: &str) -> String {
-    text.lines().map(|line| printable(line) + "\n").collect()
 }

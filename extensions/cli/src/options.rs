@@ -1,9 +1,6 @@
-//! [`Options`]: the command line.
+//! [`Options`]: the options that all commands share.
 
-use std::path::PathBuf;
-
-use clap::{Parser, Subcommand};
-use clap_complete::Shell;
+use clap::Args;
 use program::{address, name};
 use quorate::NodeId;
 use quorate::admin::AdminClient;
@@ -12,9 +9,8 @@ use serde_json::Value;
 
 use crate::credentials::Credentials;
 
-/// Shows and changes a cluster that runs on quorate, whatever its service.
-#[derive(Parser, Debug)]
-#[command(name = "quorate", version, max_term_width = 100)]
+/// The options that apply to every command: the cluster, the credentials and the form of the output.
+#[derive(Args, Debug)]
 pub(crate) struct Options {
     /// The client ports of some nodes, separated by commas. A single reachable node is enough
     #[arg(
@@ -51,8 +47,6 @@ pub(crate) struct Options {
     /// Do not ask for confirmation of a change that may lose data, or after which the next failure would stop the cluster
     #[arg(short, long, global = true)]
     pub(crate) yes: bool,
-    #[command(subcommand)]
-    pub(crate) command: Command,
 }
 
 impl Options {
@@ -92,127 +86,10 @@ impl Options {
     }
 }
 
-/// The subcommands.
-#[derive(Subcommand, Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Command {
-    /// Show the leader, the state of each member, and any problems with their remedies
-    Status {
-        /// Exit with 3 if the cluster has a problem, or if an endpoint does not respond
-        #[arg(long)]
-        check: bool,
-    },
-    /// Wait until a node can be stopped without interrupting the service, or until the cluster has no problems
-    Wait(crate::wait::Settings),
-    /// Show the status again every second, until Ctrl-C
-    Watch,
-    /// List the groups of the hosts, with the leader of each
-    Groups,
-    /// Show the hosts and the partitions; with a subcommand, split, move, back up or recover partitions
-    Partitions(crate::partitions::Settings),
-    /// List the members, according to the leader
-    Members,
-    /// Add a running node that waits to join, and make it a voter once it has caught up
-    Add {
-        /// The node's ID
-        #[arg(value_parser = node_id)]
-        id: NodeId,
-        /// The node's address for other members
-        #[arg(value_name = "HOST:PORT", value_parser = address::advertised)]
-        address: String,
-        /// Add the node as a learner, without a vote
-        #[arg(long)]
-        learner: bool,
-    },
-    /// Make a learner a voter, once it has caught up
-    Promote {
-        /// The learner's ID
-        #[arg(value_parser = node_id)]
-        id: NodeId,
-    },
-    /// Remove a member
-    Remove {
-        /// The member's ID
-        #[arg(value_parser = node_id)]
-        id: NodeId,
-        /// Remove it even if no majority of the remaining voters responds. Nothing commits until enough of them are back
-        #[arg(long)]
-        force: bool,
-    },
-    /// Change the address at which the members reach a node
-    Address {
-        /// The node's ID
-        #[arg(value_parser = node_id)]
-        id: NodeId,
-        /// The node's new address
-        #[arg(value_name = "HOST:PORT", value_parser = address::advertised)]
-        address: String,
-    },
-    /// Transfer leadership
-    Transfer {
-        /// The new leader's ID; by default the best candidate
-        #[arg(value_parser = node_id)]
-        id: Option<NodeId>,
-    },
-    /// Compare the states of all replicas while the cluster serves, and exit with 3 if they differ. Without --group, compare every group
-    Compare,
-    /// Take a snapshot on the first node that responds
-    Snapshot,
-    /// Write a backup of the state to a file, while the cluster keeps serving
-    Backup {
-        /// The backup file. It appears once the backup is complete. - is standard output, or with --check standard input
-        file: PathBuf,
-        /// Replace the file if it exists
-        #[arg(long)]
-        overwrite: bool,
-        /// Back up the local state of the first node that responds. Works without a leader, and may lack the last writes
-        #[arg(long)]
-        local: bool,
-        /// Write nothing: verify the backup in the file, and show its metadata
-        #[arg(long, conflicts_with_all = ["overwrite", "local"])]
-        check: bool,
-    },
-    /// Bootstrap a new cluster from a backup: into a data directory with --into, or else on nodes that wait for a backup
-    Restore(crate::restore::Settings),
-    /// UNSAFE: bootstrap a new cluster from the data directory of a surviving member, after a majority of the disks is lost
-    Recover(crate::recover::Settings),
-    /// Measure latency against the rate of writes and linearizable reads. Leaves the service's state unchanged, but loads the cluster
-    Bench(crate::bench::Settings),
-    /// Examine or repair the log of a stopped node, in its directory on this machine
-    #[command(subcommand)]
-    Log(storage_file::tool::Action),
-    /// Print completions for a shell
-    Completions {
-        /// The shell
-        shell: Shell,
-    },
-}
-
+/// Parses the ID of a node, which is at least 1.
 pub(crate) fn node_id(text: &str) -> Result<NodeId, String> {
     match text.trim().parse() {
         Ok(0) | Err(_) => Err("a node's ID is a number from 1 on".to_owned()),
         Ok(id) => Ok(NodeId(id)),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::CommandFactory;
-
-    use super::*;
-
-    #[test]
-    fn clap_definition_is_consistent() {
-        Options::command().debug_assert();
-    }
-
-    #[test]
-    fn status_remedies_parse_as_commands() {
-        let address = ["quorate", "address", "3", "10.0.0.3:7000"];
-        let parsed = Options::try_parse_from(address).unwrap().command;
-        assert_eq!(parsed, Command::Address { id: NodeId(3), address: "10.0.0.3:7000".to_owned() });
-        let parsed = Options::try_parse_from(["quorate", "remove", "3"]).unwrap().command;
-        assert_eq!(parsed, Command::Remove { id: NodeId(3), force: false });
-        let refused = Options::try_parse_from(["quorate", "remove", "node-3"]).unwrap_err().to_string();
-        assert!(refused.contains("a node's ID is a number from 1 on"), "{refused}");
     }
 }

@@ -8,10 +8,11 @@ use quorate::storage::StorageError;
 use quorate::{NodeId, StartError};
 use serde_json::{Value, json};
 
+use crate::console::print;
 use crate::failure::Failure;
-use crate::new_member::{self, NewMemberOptions, printable_lines};
+use crate::new_member::{self, NewMemberOptions};
 use crate::options::Options;
-use crate::print;
+use crate::text::printable_lines;
 
 /// The subdirectory for a state on disk, in a data directory whose log is in a subdirectory too.
 const STATE: &str = "state";

@@ -8,10 +8,11 @@ use quorate::admin::EngineKind;
 use quorate::backup::OpenBackup;
 use quorate::offline::{self, ENGINES, OfflineError};
 
+use crate::backup;
+use crate::console::print;
 use crate::failure::Failure;
 use crate::new_member::{self, NewMemberOptions};
 use crate::options::Options;
-use crate::{backup, print};
 
 /// The options of `restore`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]

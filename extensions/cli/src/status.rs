@@ -9,8 +9,8 @@ use quorate::machine::LogTime;
 use quorate::runtime::Role;
 use status_page::{Member, Problem, Remedy, Report, StatusPageConfig};
 
+use crate::console::print;
 use crate::options::Options;
-use crate::print;
 use crate::survey::{ClusterSurvey, NodeState};
 use crate::text::{number, printable, table};
 

@@ -8,6 +8,11 @@ pub(crate) fn printable(text: &str) -> String {
     text.chars().map(escape).collect()
 }
 
+/// Escapes the control characters in each line of `text`, and ends each line with a line feed.
+pub(crate) fn printable_lines(text: &str) -> String {
+    text.lines().map(|line| printable(line) + "\n").collect()
+}
+
 /// Formats a number with commas as thousands separators.
 pub(crate) fn number(number: u64) -> String {
     let digits = number.to_string();

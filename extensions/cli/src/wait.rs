@@ -11,8 +11,8 @@ use serde_json::json;
 use status_page::Problem;
 use tokio::time::sleep;
 
+use crate::console::print;
 use crate::options::{Options, node_id};
-use crate::print;
 use crate::survey::ClusterSurvey;
 use crate::text::printable;
 

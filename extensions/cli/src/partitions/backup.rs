@@ -10,12 +10,12 @@ use tokio::fs::File;
 use tokio::io::duplex;
 
 use crate::backup::{WithProgress, is_stream, name_of, open, open_repeatable, store, write_error};
+use crate::console::print;
 use crate::failure::Failure;
-use crate::new_member::printable_lines;
 use crate::options::Options;
-use crate::partitions::Cluster;
-use crate::text::printable;
-use crate::{paced, print};
+use crate::paced;
+use crate::partitions::cluster::Cluster;
+use crate::text::{printable, printable_lines};
 
 /// Writes a backup to `file`, which appears only once the backup is complete.
 pub(super) async fn write(cluster: &Cluster<'_>, file: &Path, overwrite: bool) -> Result<(), Failure> {

@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use crate::backup::with_spinner;
+use crate::console::print;
 use crate::failure::Failure;
-use crate::new_member::printable_lines;
-use crate::partitions::Cluster;
-use crate::print;
+use crate::partitions::cluster::Cluster;
+use crate::text::printable_lines;
 
 /// Interval between the maps that `wait` reads.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);

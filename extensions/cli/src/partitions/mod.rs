@@ -2,54 +2,21 @@
 
 mod backup;
 mod change;
+mod cluster;
 mod key;
 mod recover;
 mod settings;
 mod show;
 
-use quorate::client::ClientCredentials;
-use quorate_partitions::{Error, PartitionsAdmin, RemotePartitions};
-use quorate_transactions::{Table, Tablet};
-use serde_json::json;
+use std::process::ExitCode;
 
+use quorate_partitions::Error;
+
+use self::cluster::Cluster;
 pub(crate) use self::settings::Settings;
 use self::settings::{Action, Filter};
 use crate::failure::Failure;
 use crate::options::Options;
-use crate::print;
-
-/// The client ports of a cluster with partitions.
-struct Cluster<'a> {
-    admin: PartitionsAdmin,
-    endpoints: Vec<&'a str>,
-    credentials: ClientCredentials,
-    options: &'a Options,
-}
-
-impl<'a> Cluster<'a> {
-    fn new(options: &'a Options) -> Result<Self, String> {
-        let (credentials, endpoints) = (options.credentials.read()?, options.endpoints()?);
-        let admin = PartitionsAdmin::remote(&options.cluster, endpoints.iter().copied(), credentials.clone());
-        Ok(Self { admin, endpoints, credentials, options })
-    }
-
-    /// Opens the cluster's table, or returns `None` for plain partitions.
-    async fn table(&self) -> Result<Option<Table>, Failure> {
-        if !self.admin.is_table().await? {
-            return Ok(None);
-        }
-        let builder =
-            RemotePartitions::<Tablet>::builder(&self.options.cluster, self.endpoints.iter().copied());
-        let partitions = builder.credentials(self.credentials.clone()).connect().await?;
-        Ok(Some(Table::remote(partitions).map_err(|error| error.to_string())?))
-    }
-
-    /// Prints the result of a change.
-    fn print_done(&self, done: &str) -> Result<(), Failure> {
-        let line = if self.options.json { json!({ "done": done }).to_string() } else { done.to_owned() };
-        print(&format!("{line}\n")).map_err(Failure::after_change)
-    }
-}
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
@@ -58,7 +25,7 @@ impl From<Error> for Failure {
 }
 
 /// Executes the command.
-pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Failure> {
+pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<ExitCode, Failure> {
     if options.group.is_some_and(|group| group != 0) {
         return Err("`partitions` addresses all groups; leave out --group".to_owned().into());
     }
@@ -69,10 +36,18 @@ pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Fa
                 .to_owned()
                 .into());
         }
-        Some(Action::Backup { file, check: true, .. }) => return backup::check(file, options).await,
+        Some(Action::Backup { file, check: true, .. }) => {
+            backup::check(file, options).await?;
+            return Ok(ExitCode::SUCCESS);
+        }
         Some(action) => action,
     };
-    let cluster = Cluster::new(options)?;
+    execute(Cluster::new(options)?, action, settings).await?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Executes a subcommand that connects to the hosts.
+async fn execute(cluster: Cluster<'_>, action: &Action, settings: &Settings) -> Result<(), Failure> {
     match action {
         Action::Split { key } => change::split(&cluster, key::parse(key, settings.hex)?).await,
         Action::Move { group, from, to } => change::move_replica(&cluster, *group, *from, *to).await,

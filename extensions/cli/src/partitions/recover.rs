@@ -8,12 +8,10 @@ use quorate_transactions::{LockInfo, LockPlan, Table};
 use serde_json::{Value, json};
 
 use crate::backup::with_spinner;
-use crate::change::confirm;
+use crate::console::{confirm, print};
 use crate::failure::Failure;
-use crate::new_member::printable_lines;
-use crate::partitions::Cluster;
-use crate::print;
-use crate::text::{number, printable, table};
+use crate::partitions::cluster::Cluster;
+use crate::text::{number, printable, printable_lines, table};
 
 pub(super) async fn list_locks(cluster: &Cluster<'_>) -> Result<(), Failure> {
     let list = table_of(cluster).await?.locks().await.map_err(|error| error.to_string())?;

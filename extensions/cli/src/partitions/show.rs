@@ -1,16 +1,19 @@
 //! The command `partitions` without a subcommand: prints the hosts and the partitions.
 
 use std::cmp::Reverse;
+use std::process::ExitCode;
 
 use quorate::health::byte_size;
 use quorate_partitions::{PartitionReport, Report};
 use status_page::{GroupRow, HostRow, PartitionRow, PartitionTable, ReplicaRow};
 
+use crate::console::print;
+use crate::exit_code;
 use crate::failure::Failure;
+use crate::partitions::cluster::Cluster;
+use crate::partitions::key;
 use crate::partitions::settings::{Filter, Order};
-use crate::partitions::{Cluster, key};
 use crate::text::{number, printable, table};
-use crate::{PROBLEM_EXIT_CODE, print};
 
 /// Maximum number of partitions in the text, without `--all`.
 const ROWS_MAX: usize = 50;
@@ -19,7 +22,7 @@ const FAULTS_MAX: usize = 10;
 /// Maximum characters of a range in the text, without `--all` or `--key`.
 const KEYS_CHARS_MAX: usize = 64;
 
-pub(super) async fn run(cluster: &Cluster<'_>, filter: &Filter, is_hex: bool) -> Result<(), Failure> {
+pub(super) async fn run(cluster: &Cluster<'_>, filter: &Filter, is_hex: bool) -> Result<ExitCode, Failure> {
     let key = filter.key.as_deref().map(|text| key::parse(text, is_hex)).transpose()?;
     let report = cluster.admin.report().await?;
     let mut table = PartitionTable::new(&report);
@@ -33,10 +36,7 @@ pub(super) async fn run(cluster: &Cluster<'_>, filter: &Filter, is_hex: bool) ->
     } else {
         describe(&table, report.partitions.len(), filter)
     })?;
-    if filter.check && !is_healthy {
-        std::process::exit(PROBLEM_EXIT_CODE);
-    }
-    Ok(())
+    Ok(exit_code::of_check(is_healthy || !filter.check))
 }
 
 /// Filters and sorts `rows`, which are those of `report`.

@@ -1,0 +1,103 @@
+//! [`CommandLine`]: the shared options, and the list of commands. Each command defines its own
+//! options beside its code.
+
+use std::path::PathBuf;
+
+use clap::{Parser, Subcommand};
+use clap_complete::Shell;
+
+use crate::change::Change;
+use crate::options::Options;
+use crate::{bench, partitions, recover, restore, wait};
+
+/// Shows and changes a cluster that runs on quorate, whatever its service.
+#[derive(Parser, Debug)]
+#[command(name = "quorate", version, max_term_width = 100)]
+pub struct CommandLine {
+    #[command(flatten)]
+    pub(crate) options: Options,
+    #[command(subcommand)]
+    pub(crate) command: Command,
+}
+
+/// The subcommands.
+#[derive(Subcommand, Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Command {
+    /// Show the leader, the state of each member, and any problems with their remedies
+    Status {
+        /// Exit with 3 if the cluster has a problem, or if an endpoint does not respond
+        #[arg(long)]
+        check: bool,
+    },
+    /// Wait until a node can be stopped without interrupting the service, or until the cluster has no problems
+    Wait(wait::Settings),
+    /// Show the status again every second, until Ctrl-C
+    Watch,
+    /// List the groups of the hosts, with the leader of each
+    Groups,
+    /// Show the hosts and the partitions; with a subcommand, split, move, back up or recover partitions
+    Partitions(partitions::Settings),
+    /// List the members, according to the leader
+    Members,
+    #[command(flatten)]
+    Change(Change),
+    /// Compare the states of all replicas while the cluster serves, and exit with 3 if they differ. Without --group, compare every group
+    Compare,
+    /// Take a snapshot on the first node that responds
+    Snapshot,
+    /// Write a backup of the state to a file, while the cluster keeps serving
+    Backup {
+        /// The backup file. It appears once the backup is complete. - is standard output, or with --check standard input
+        file: PathBuf,
+        /// Replace the file if it exists
+        #[arg(long)]
+        overwrite: bool,
+        /// Back up the local state of the first node that responds. Works without a leader, and may lack the last writes
+        #[arg(long)]
+        local: bool,
+        /// Write nothing: verify the backup in the file, and show its metadata
+        #[arg(long, conflicts_with_all = ["overwrite", "local"])]
+        check: bool,
+    },
+    /// Bootstrap a new cluster from a backup: into a data directory with --into, or else on nodes that wait for a backup
+    Restore(restore::Settings),
+    /// UNSAFE: bootstrap a new cluster from the data directory of a surviving member, after a majority of the disks is lost
+    Recover(recover::Settings),
+    /// Measure latency against the rate of writes and linearizable reads. Leaves the service's state unchanged, but loads the cluster
+    Bench(bench::Settings),
+    /// Examine or repair the log of a stopped node, in its directory on this machine
+    #[command(subcommand)]
+    Log(storage_file::tool::Action),
+    /// Print completions for a shell
+    Completions {
+        /// The shell
+        shell: Shell,
+    },
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+    use quorate::NodeId;
+
+    use super::*;
+
+    #[test]
+    fn clap_definition_is_consistent() {
+        CommandLine::command().debug_assert();
+    }
+
+    #[test]
+    fn status_remedies_parse_as_commands() {
+        let address = ["quorate", "address", "3", "10.0.0.3:7000"];
+        let parsed = CommandLine::try_parse_from(address).unwrap().command;
+        assert_eq!(
+            parsed,
+            Command::Change(Change::Address { id: NodeId(3), address: "10.0.0.3:7000".to_owned() })
+        );
+        let parsed = CommandLine::try_parse_from(["quorate", "remove", "3"]).unwrap().command;
+        assert_eq!(parsed, Command::Change(Change::Remove { id: NodeId(3), force: false }));
+        let refused = CommandLine::try_parse_from(["quorate", "remove", "node-3"]).unwrap_err().to_string();
+        assert!(refused.contains("a node's ID is a number from 1 on"), "{refused}");
+    }
+}

@@ -1,0 +1,28 @@
+//! The dialogue with the operator: standard output, and questions on the terminal.
+
+use std::io::{self, BufRead, IsTerminal, Write};
+
+use crate::options::Options;
+
+/// Prints to standard output. On a broken pipe, as with `head`, exits with code 0 and no message.
+fn print(text: &str) -> Result<(), String> {
+    let mut out = io::stdout().lock();
+    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
+        written => written.map_err(|error| error.to_string()),
+    }
+}
+
+/// Asks for confirmation on the terminal if there is a `warning` and `--yes` is absent.
+pub(crate) fn confirm(warning: Option<&str>, options: &Options) -> Result<(), String> {
+    let Some(warning) = warning.filter(|_| !options.yes) else { return Ok(()) };
+    if !io::stdin().is_terminal() {
+        return Err(format!("{warning} Nothing was changed; add --yes to do it."));
+    }
+    eprint!("{warning} Continue? [y/N] ");
+    let _ = io::stderr().flush();
+    let mut answer = String::new();
+    io::stdin().lock().read_line(&mut answer).map_err(|error| error.to_string())?;
+    let agrees = ["y", "yes"].contains(&answer.trim().to_lowercase().as_str());
+    if agrees { Ok(()) } else { Err("nothing was changed".to_owned()) }
+}

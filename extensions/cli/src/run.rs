@@ -1,0 +1,169 @@
+//! [`run`]: executes a command line, reports its failure, and returns its exit code.
+
+use std::ffi::OsString;
+use std::io::{self, IsTerminal};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::CommandFactory;
+use serde_json::json;
+
+use crate::command_line::{Command, CommandLine};
+use crate::console::print;
+use crate::failure::Failure;
+use crate::options::Options;
+use crate::survey::ClusterSurvey;
+use crate::{
+    backup, bench, change, compare, exit_code, groups, members, partitions, recover, restore, status, wait,
+};
+
+/// Refresh interval of `watch`.
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+/// The escape sequence that clears the terminal and moves the cursor to the top.
+const CLEAR: &str = "\x1b[2J\x1b[H";
+
+/// Parses `words`, which begin with the name of the program, and then calls [`run`]. Prints the help,
+/// the version or the error of an invalid command line instead, if `words` call for that.
+pub async fn parse_and_run(words: Vec<OsString>) -> ExitCode {
+    let is_json = words.iter().any(|word| word == "--json");
+    match program::command_line::try_parse(CommandLine::command(), words) {
+        Ok(command_line) => run(&command_line).await,
+        Err(error) if error.use_stderr() && is_json => {
+            Failure::from(error.to_string().trim_start_matches("error: ").trim_end().to_owned()).report(true);
+            ExitCode::from(exit_code::USAGE)
+        }
+        Err(error) => {
+            // The exit code is the same if the reader has closed the pipe.
+            let _ = error.print();
+            if error.use_stderr() { ExitCode::from(exit_code::USAGE) } else { ExitCode::SUCCESS }
+        }
+    }
+}
+
+/// Executes a command, prints its result or its failure, and returns the exit code for the process.
+///
+/// The command acts as the whole program. It blocks the thread for files and for the terminal, may
+/// install signal handlers, and ends the process if the reader of standard output has closed the pipe.
+pub async fn run(command_line: &CommandLine) -> ExitCode {
+    let CommandLine { options, command } = command_line;
+    if let Command::Log(command) = command {
+        if options.json {
+            return command.run_with(|error| Failure::from(error.to_string()).report(true));
+        }
+        return command.run("quorate log");
+    }
+    match execute(command, options).await {
+        Ok(exit_code) => exit_code,
+        Err(failure) => {
+            failure.report(options.json);
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Executes every command except `log`.
+async fn execute(command: &Command, options: &Options) -> Result<ExitCode, Failure> {
+    match command {
+        Command::Completions { shell } => {
+            let mut completions = Vec::new();
+            clap_complete::generate(*shell, &mut CommandLine::command(), "quorate", &mut completions);
+            print(&String::from_utf8_lossy(&completions))?;
+        }
+        Command::Backup { file, check: true, .. } => backup::check(file, options).await?,
+        Command::Partitions(settings) => return partitions::run(settings, options).await,
+        Command::Recover(settings) => recover::run(settings, options).await?,
+        Command::Restore(settings) => match &settings.new.into {
+            Some(into) => restore::into_directory(settings, into, options).await?,
+            None => return execute_on_cluster(command, options).await,
+        },
+        _ => return execute_on_cluster(command, options).await,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Executes a command that connects to nodes.
+async fn execute_on_cluster(command: &Command, options: &Options) -> Result<ExitCode, Failure> {
+    let credentials = options.credentials.read()?;
+    let endpoints = options.endpoints()?;
+    let client = |endpoints: &[&str]| options.admin(endpoints, &credentials);
+    let admin = client(&endpoints);
+    match command {
+        Command::Status { check } => {
+            let is_healthy =
+                status::show(&ClusterSurvey::run(&endpoints, options, &credentials).await, options)?;
+            return Ok(exit_code::of_check(is_healthy || !check));
+        }
+        Command::Watch => loop {
+            let survey = ClusterSurvey::run(&endpoints, options, &credentials).await;
+            if !options.json && io::stdout().is_terminal() {
+                print(CLEAR)?;
+            }
+            if let Err(problem) = status::show(&survey, options) {
+                Failure::from(problem).report(options.json);
+            }
+            tokio::time::sleep(WATCH_INTERVAL).await;
+        },
+        Command::Wait(settings) => wait::run(&endpoints, &credentials, settings, options).await?,
+        Command::Bench(settings) => bench::run(&endpoints, client, settings, options).await?,
+        Command::Compare => {
+            let are_equal = compare::run(&endpoints, &credentials, options).await?;
+            return Ok(exit_code::of_check(are_equal));
+        }
+        Command::Groups => groups::show(&admin.groups().await, options)?,
+        Command::Members => {
+            let members = admin.members().await.map_err(|error| error.to_string())?;
+            members::show(&members, options)?;
+        }
+        Command::Snapshot => {
+            let upto = admin.take_snapshot().await.map_err(Failure::of_change)?;
+            print(&if options.json {
+                format!("{}\n", options.json_in_group(json!({ "snapshot_index": upto.0 })))
+            } else {
+                options.text_in_group(&format!("The snapshot covers everything up to entry {upto}.\n"))
+            })
+            .map_err(Failure::after_change)?;
+        }
+        Command::Backup { file, overwrite, local, .. } => {
+            backup::write(&admin, file, *overwrite, *local, options).await?;
+        }
+        Command::Restore(_) if options.group.is_some_and(|group| group != 0) => {
+            return Err("a restore bootstraps a new cluster, not a group of a host; leave out --group"
+                .to_owned()
+                .into());
+        }
+        Command::Restore(settings) => {
+            let nodes: Vec<_> = endpoints.iter().map(|endpoint| (*endpoint, client(&[*endpoint]))).collect();
+            backup::restore(&nodes, &settings.file, options).await?;
+        }
+        Command::Change(change) => change::execute(&admin, change, options).await?,
+        other => return Err(format!("{other:?} connects to no node").into()),
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    /// The command line of a program that offers the commands of `quorate`.
+    #[derive(Parser)]
+    enum Service {
+        Admin(CommandLine),
+    }
+
+    #[tokio::test]
+    async fn subcommand_of_another_program_returns_exit_code() {
+        let empty = tempfile::tempdir().unwrap();
+        let words = ["service", "admin", "recover", empty.path().to_str().unwrap()];
+        let Service::Admin(command_line) = Service::try_parse_from(words).unwrap();
+        assert_eq!(run(&command_line).await, ExitCode::FAILURE);
+    }
+
+    #[tokio::test]
+    async fn invalid_command_line_returns_usage_code() {
+        let words = ["quorate", "remove", "node-3"].map(OsString::from);
+        assert_eq!(parse_and_run(words.into()).await, ExitCode::from(2));
+    }
+}
