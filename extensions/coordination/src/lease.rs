@@ -16,7 +16,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use crate::coordination::LOCAL_READ;
 use crate::mutation::mutated;
-use crate::queue::QueueHead;
+use crate::queue_head::QueueHead;
 use crate::{
     Command, Coordination, Done, Error, Leadership, LeaseId, Lock, Put, Refusal, Revision, Store, Transaction,
 };

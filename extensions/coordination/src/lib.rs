@@ -49,7 +49,7 @@ mod lease;
 mod lease_id;
 mod lock;
 mod observer;
-mod queue;
+mod queue_head;
 mod range_query;
 mod refusal;
 mod revision;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::queue::QueueHead;
+use crate::queue_head::QueueHead;
 use crate::{Condition, Error, Lease, Transaction, TransactionAnswer};
 
 /// A distributed lock, held until it is dropped or its lease is lost. See [`Coordination::lock`](crate::Coordination::lock).

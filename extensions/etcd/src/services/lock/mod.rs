@@ -1,6 +1,6 @@
 //! etcd's Lock and Election services. Both are wait queues of keys, in which the oldest key holds the lock or leads.
 
-mod queue;
+mod contention;
 
 use std::pin::Pin;
 
@@ -13,7 +13,7 @@ use tonic::{Code, Request, Response, Status, async_trait};
 use crate::grpc::to_i64;
 use crate::member::{LOCAL, Member};
 use crate::services::kv::to_wire_pair;
-use crate::services::lock::queue::created_at;
+use crate::services::lock::contention::created_at;
 use crate::wire::v3electionpb::election_server::Election;
 use crate::wire::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
