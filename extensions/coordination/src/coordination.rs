@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::Index;
+use consensus_api::{Error as NodeError, Index};
 use futures::FutureExt;
 use futures::future::join;
 use node::{Node, ReadLevel};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
+use crate::queue::Queue;
 use crate::timekeeping::{HISTORY_RETENTION, compact_periodically, keep_time};
 use crate::{
     Command, Contents, Delete, Done, Error, KeyRange, KeyValue, Leadership, Lease, Lock, Observer,
@@ -162,7 +163,7 @@ impl Coordination {
     /// Observes the leader of the election `name`, starting with the current leader. Yields the value that the leader campaigned with or last
     /// proclaimed.
     pub fn observe_leader(&self, name: impl Into<Bytes>) -> Observer {
-        Observer::new(self.clone(), KeyRange::prefix(queue_prefix(&name.into())))
+        Observer::new(self.clone(), Queue::new(&name.into()).range())
     }
 }
 
@@ -177,6 +178,14 @@ impl Coordination {
         Ok(self.node().read_at(level, |store| (store.contents().clone(), store.watches())).await?)
     }
 
+    /// Waits until the node has stopped, and returns the error for a request that was waiting.
+    pub(crate) async fn stopped(&self) -> Error {
+        let mut status = self.node().watch();
+        let ended = status.wait_for(|status| status.stopped.is_some()).await;
+        let cause = ended.ok().and_then(|status| status.stopped.clone());
+        NodeError::Stopped { cause: cause.unwrap_or_else(|| Arc::from("the node was dropped")) }.into()
+    }
+
     /// Spawns `work` on the handle's runtime, so that it survives cancellation of the caller.
     pub(crate) fn spawn<T: Send + 'static>(
         &self,
@@ -188,8 +197,3 @@ impl Coordination {
 
 /// Read level for this member's applied state, without contacting other members.
 pub(crate) const LOCAL_READ: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
-
-/// Returns the key prefix of the queue of a lock or an election, compatible with etcd's clients.
-pub(crate) fn queue_prefix(name: &[u8]) -> Bytes {
-    [name, b"/"].concat().into()
-}

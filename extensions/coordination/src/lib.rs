@@ -43,12 +43,15 @@ mod coordination;
 mod error;
 mod event;
 mod history;
+#[doc(hidden)]
+pub mod internal;
 mod key_range;
 mod key_value;
 mod lease;
 mod lease_id;
 mod lock;
 mod observer;
+mod queue;
 mod queue_head;
 mod range_query;
 mod refusal;

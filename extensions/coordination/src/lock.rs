@@ -20,7 +20,7 @@ impl Lock {
     /// Returns the fencing token, which increases with each holder. Send the token with each request to the protected resource. The
     /// resource must reject a token below the highest token that it has seen.
     pub const fn fencing_token(&self) -> u64 {
-        self.0.created.0
+        self.0.own.created.0
     }
 
     /// Executes a transaction atomically, provided that the lock is still held.
@@ -33,7 +33,7 @@ impl Lock {
 
     /// Returns a condition that holds while the lock is held, for transactions that other clients execute.
     pub fn condition(&self) -> Condition {
-        self.0.condition()
+        self.0.own.condition()
     }
 
     /// Waits until the lock is lost. The caller must then stop using the protected resource.
@@ -66,7 +66,7 @@ impl Leadership {
 
     /// Returns the fencing token, which increases with each leader. See [`Lock::fencing_token`].
     pub const fn fencing_token(&self) -> u64 {
-        self.0.created.0
+        self.0.own.created.0
     }
 
     /// Publishes a new leader value, which [`observe_leader`](crate::Coordination::observe_leader) delivers.

@@ -3,9 +3,8 @@
 use node::ReadLevel;
 
 use crate::coordination::LOCAL_READ;
-use crate::{
-    Contents, Coordination, Direction, Error, KeyRange, KeyValue, OrderBy, RangeQuery, Subscription,
-};
+use crate::queue::oldest_key_query;
+use crate::{Coordination, Error, KeyRange, KeyValue, Subscription};
 
 /// A stream of the values of a key, or of the leaders of an election. See [`Coordination::observe`] and [`Coordination::observe_leader`].
 ///
@@ -31,7 +30,7 @@ impl Observer {
         loop {
             let level = if self.has_started { LOCAL_READ } else { ReadLevel::Linearizable };
             let (contents, watches) = self.coordination.applied_contents(level).await?;
-            let first = oldest(&contents, &self.range)?;
+            let first = contents.range(&oldest_key_query(self.range.clone()))?.pairs.pop();
             if !self.has_started || self.last_value != first {
                 (self.has_started, self.last_value) = (true, first.clone());
                 return Ok(first);
@@ -44,10 +43,4 @@ impl Observer {
             }
         }
     }
-}
-
-/// Returns the key of `range` with the lowest create revision. In a queue, that key belongs to the holder.
-fn oldest(contents: &Contents, range: &KeyRange) -> Result<Option<KeyValue>, Error> {
-    let first = RangeQuery::new(range.clone()).order(OrderBy::CreateRevision, Direction::Ascending).limit(1);
-    Ok(contents.range(&first)?.pairs.pop())
 }

@@ -1,9 +1,7 @@
 //! [`Subscription`]: a watch on a running node.
 
 use std::future::poll_fn;
-use std::sync::Arc;
 
-use consensus_api::Error as NodeError;
 use tokio::select;
 
 use crate::watch::{Changes, Watch};
@@ -31,14 +29,10 @@ impl Subscription {
     ///   revision after that read.
     /// * [`Error::Node`] if the node has stopped. Watch on another member, from the revision after the last delivered revision.
     pub async fn next(&mut self) -> Result<Changes, Error> {
-        let mut status = self.coordination.node().watch();
         select! {
             biased;
             changes = poll_fn(|cx| self.watch.poll_next(cx)) => Ok(changes?),
-            ended = status.wait_for(|status| status.stopped.is_some()) => {
-                let cause = ended.ok().and_then(|status| status.stopped.clone());
-                Err(NodeError::Stopped { cause: cause.unwrap_or_else(|| Arc::from("the node was dropped")) }.into())
-            }
+            error = self.coordination.stopped() => Err(error),
         }
     }
 

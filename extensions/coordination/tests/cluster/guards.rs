@@ -140,3 +140,15 @@ pub(crate) async fn lock_with_deleted_key_is_lost<E: Engine>() {
     assert_eq!(deleted.unwrap(), 1);
     assert!(!lock.lease().is_lost());
 }
+
+pub(crate) async fn lock_waiter_with_deleted_key_fails_before_release<E: Engine>() {
+    let [a, b, _c] = start::<E>(&settings());
+    let _held = a.lease(LONG).await.unwrap().lock("l").await.unwrap();
+    let lease = b.lease(LONG).await.unwrap();
+    let key = format!("l/{}.0", lease.id());
+    let waiter = tokio::spawn(async move { lease.lock("l").await });
+    until_count(&a, key.clone(), 1).await;
+    assert_eq!(a.delete(KeyRange::key(key)).await.unwrap(), 1);
+    let waited = waiter.await.unwrap();
+    assert!(matches!(waited, Err(Error::Lost { .. })), "{waited:?}");
+}

@@ -43,6 +43,7 @@ on_every_engine! {
         election_leader_resigns_and_next_candidate_leads,
         lease_renewed_outlives_its_ttl,
         lock_with_deleted_key_is_lost,
+        lock_waiter_with_deleted_key_fails_before_release,
     }
 }
 

@@ -5,6 +5,7 @@ mod contention;
 use std::pin::Pin;
 
 use bytes::Bytes;
+use coordination::internal::QueueKey;
 use coordination::{Delete, KeyValue, LeaseId, Revision, Transaction};
 use futures::{Stream, stream};
 use quorate::ReadLevel;
@@ -13,7 +14,6 @@ use tonic::{Code, Request, Response, Status, async_trait};
 use crate::grpc::to_i64;
 use crate::member::{LOCAL, Member};
 use crate::services::kv::to_wire_pair;
-use crate::services::lock::contention::created_at;
 use crate::wire::v3electionpb::election_server::Election;
 use crate::wire::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
@@ -62,8 +62,9 @@ fn no_leader() -> Status {
     Status::unknown("election: no leader")
 }
 
-fn created(leader: &LeaderKey) -> Revision {
-    Revision(leader.rev.try_into().unwrap_or_default())
+/// Returns the key in the queue that a client names as its leadership.
+fn queue_key(leader: &LeaderKey) -> QueueKey {
+    QueueKey { key: leader.key.clone(), created: Revision(leader.rev.try_into().unwrap_or_default()) }
 }
 
 #[async_trait]
@@ -88,7 +89,7 @@ impl Election for Member {
     ) -> Result<Response<ProclaimResponse>, Status> {
         let ProclaimRequest { leader, value } = request.into_inner();
         let leader = leader.ok_or_else(missing_leader_field)?;
-        let replaced = self.replace(&leader.key, created(&leader), value, LeaseId(leader.lease)).await;
+        let replaced = self.replace(&queue_key(&leader), value, LeaseId(leader.lease)).await;
         let revision =
             replaced.map_err(without_code)?.ok_or_else(|| Status::unknown("election: not leader"))?;
         Ok(Response::new(ProclaimResponse { header: self.header(revision) }))
@@ -137,9 +138,7 @@ impl Election for Member {
     async fn resign(&self, request: Request<ResignRequest>) -> Result<Response<ResignResponse>, Status> {
         let leader = request.into_inner().leader;
         let leader = leader.ok_or_else(missing_leader_field)?;
-        let still_leads = created_at(&leader.key, created(&leader));
-        let resign = Transaction::new().when(still_leads).then(Delete::new(leader.key));
-        let resigned = self.transact(resign).await.map_err(without_code)?;
+        let resigned = self.transact(queue_key(&leader).deletion()).await.map_err(without_code)?;
         Ok(Response::new(ResignResponse { header: self.header(resigned.revision) }))
     }
 }
