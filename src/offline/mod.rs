@@ -19,6 +19,7 @@
 mod database;
 mod destination;
 mod error;
+pub(crate) mod front_end;
 mod new_member;
 mod survivor;
 

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use quorate::NodeId;
 use quorate::admin::{EngineKind, Membership};
+use quorate::internal::check_initial_member;
 use quorate::offline::{NewMember, check_empty};
 use serde_json::{Value, json};
 use storage_file::StoppedLog;
@@ -58,12 +59,7 @@ impl NewMemberOptions {
             self.initial_members.iter().copied(),
             directory,
         );
-        if !member.cluster.members.contains(&member.node) {
-            return Err(format!(
-                "--initial-members does not name node {}; choose one of them with --id",
-                member.node
-            ));
-        }
+        check_initial_member(&member, "--id")?;
         // The restore or the recovery judges an existing log, which an interrupted attempt may have left.
         if let Some(into) =
             self.into.as_ref().filter(|into| StoppedLog::locate(into).as_deref() != Some(directory))

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use quorate::internal::{acceptance_flags, check_survivor_cluster, nothing_done};
 use quorate::offline::{DatabaseCopy, OfflineError, Survivor};
 use quorate::storage::StorageError;
 use quorate::{NodeId, StartError};
@@ -44,16 +45,13 @@ pub(crate) struct Settings {
 pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Failure> {
     new_member::check_no_group(options)?;
     let survivor = Survivor::open(&settings.directory).await.map_err(|error| describe_error(&error))?;
-    check_cluster(&survivor, options)?;
+    if !options.cluster.is_empty() {
+        check_survivor_cluster(&survivor, &options.cluster)?;
+    }
     let (mut json, description) = (describe(&survivor), printable_lines(&survivor.to_string()));
     let (Some(into), Some(accepted)) = (&settings.new.into, &settings.accept_loss_of) else {
-        let store = survivor.log().store();
-        let remedy = if is_of_etcd(&survivor) {
-            ETCD_REMEDY.to_owned()
-        } else {
-            format!("--new-cluster NAME --into EMPTY-DIRECTORY --accept-loss-of {store}")
-        };
-        let text = format!("{description}Nothing was done. To bootstrap a cluster from it: {remedy}\n");
+        let remedy = if is_of_etcd(&survivor) { ETCD_REMEDY.to_owned() } else { acceptance_flags(&survivor) };
+        let text = format!("{description}{}\n", nothing_done(&remedy));
         return Ok(print(&if options.json { format!("{json}\n") } else { text })?);
     };
     if is_of_etcd(&survivor) {
@@ -114,19 +112,6 @@ fn describe_error(error: &OfflineError) -> String {
         }
         other => other.to_string(),
     }
-}
-
-/// Checks that the survivor belongs to the cluster that `--cluster` names.
-fn check_cluster(survivor: &Survivor, options: &Options) -> Result<(), String> {
-    let (directory, cluster) = (survivor.directory(), survivor.cluster());
-    if !options.cluster.is_empty() && options.cluster != cluster {
-        return Err(format!(
-            "{} belongs to cluster {cluster}, not {}; name another directory, or correct --cluster",
-            directory.display(),
-            options.cluster
-        ));
-    }
-    Ok(())
 }
 
 /// Returns whether the survivor is a member of `quorate-etcd`, whose directory holds more than the log.

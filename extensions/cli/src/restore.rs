@@ -6,7 +6,8 @@ use clap::Args;
 use quorate::NodeId;
 use quorate::admin::EngineKind;
 use quorate::backup::OpenBackup;
-use quorate::offline::{self, ENGINES, OfflineError};
+use quorate::internal::NamedBackup;
+use quorate::offline::{self, ENGINES};
 
 use crate::backup;
 use crate::console::print;
@@ -42,10 +43,10 @@ pub(crate) async fn into_directory(
 ) -> Result<(), Failure> {
     new_member::check_no_group(options)?;
     let file = &settings.file;
-    let invalid = |error| format!("{}: {error}", backup::name_of(file));
-    let source = OpenBackup::open(backup::open(file).await?).await.map_err(invalid)?;
+    let opened = OpenBackup::open(backup::open(file).await?).await;
+    let source = NamedBackup::new(backup::name_of(file), opened)?;
     if !options.cluster.is_empty() {
-        source.check_cluster(&options.cluster).map_err(|error| invalid(error) + " with --cluster")?;
+        source.check_cluster(&options.cluster)?;
     }
     let described = source.info();
     let engine = settings.engine.or_else(|| offline::engine_named(&described.engine)).ok_or_else(|| {
@@ -56,12 +57,7 @@ pub(crate) async fn into_directory(
         )
     })?;
     let member = settings.new.member(into, NodeId(1), engine, &described.membership)?;
-    let info = offline::restore_unchecked(source, engine, &member).await.map_err(|error| match error {
-        OfflineError::Backup(error) if !matches!(error, quorate::backup::BackupError::Start(_)) => {
-            invalid(error)
-        }
-        error => error.to_string(),
-    })?;
+    let info = source.restore_unchecked(engine, &member).await?;
     let text = if options.json {
         let mut json = backup::json(&info, file);
         json["new"] = new_member::done_json(&member, engine, None);

@@ -8,7 +8,8 @@ use std::path::Path;
 
 use quorate::admin::EngineKind;
 use quorate::backup::{BackupInfo, OpenBackup, write_backup};
-use quorate::offline::{self, NewMember, check_empty};
+use quorate::internal::NamedBackup;
+use quorate::offline::{NewMember, check_empty};
 use quorate::{MultiPaxos, Paxos, Raft};
 use quorate_etcd::{State, snapshot_to_backup, snapshot_to_backup_unverified};
 
@@ -98,10 +99,10 @@ impl Restore<'_> {
             EngineChoice::MultiPaxos => EngineKind::of::<MultiPaxos>(),
             EngineChoice::Paxos => EngineKind::of::<Paxos>(),
         };
-        let backup =
-            OpenBackup::open(self.open_backup().await?).await.map_err(|error| self.snapshot_error(&error))?;
-        let state = offline::restore(backup, engine, &member, State::default()).await;
-        Ok((origin, state.map_err(|error| self.snapshot_error(&error))?))
+        let opened = OpenBackup::open(self.open_backup().await?).await;
+        let backup = NamedBackup::new(self.file.display().to_string(), opened)?;
+        let state = backup.restore(engine, &member, State::default()).await?;
+        Ok((origin, state))
     }
 
     /// Creates or truncates the backup. Its name is durable before a log exists, because it marks the restore as incomplete.

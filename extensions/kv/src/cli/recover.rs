@@ -1,6 +1,7 @@
 //! `kv unsafely-recover`: bootstraps a new cluster from a surviving member, after the majority is lost.
 
 use quorate::NodeId;
+use quorate::internal::{acceptance_flags, check_initial_member, check_survivor_cluster, nothing_done};
 use quorate::offline::{NewMember, Survivor};
 
 use crate::cli::options::Recovery;
@@ -11,13 +12,9 @@ use crate::state::store::Store;
 /// Prints what the surviving member holds and what may be lost. Creates the new log if the operator has accepted the loss.
 pub(crate) async fn run(options: &Recovery) -> Result<(), String> {
     let survivor = Survivor::open(&options.data).await.map_err(|error| error.to_string())?;
-    let (directory, cluster, node) = (options.data.display(), survivor.cluster(), survivor.node());
-    if cluster != options.cluster {
-        return Err(format!(
-            "{directory} belongs to cluster {cluster}, not {}; correct --cluster or --data",
-            options.cluster
-        ));
-    }
+    check_survivor_cluster(&survivor, &options.cluster)?;
+    let directory = options.data.display();
+    let node = survivor.node();
     if node.0 != options.id {
         return Err(format!(
             "{directory} belongs to node {node}, not {}; correct --id or --data",
@@ -28,14 +25,12 @@ pub(crate) async fn run(options: &Recovery) -> Result<(), String> {
     let (Some(into), Some(name), Some(accepted)) =
         (&options.into, &options.new_cluster, &options.accept_loss_of)
     else {
-        console::print(format_args!(
-            "Nothing was done. To bootstrap a cluster from it: --new-cluster NAME --into EMPTY-DIRECTORY --accept-loss-of {}",
-            survivor.log().store()
-        ));
+        console::print(nothing_done(&acceptance_flags(&survivor)));
         return Ok(());
     };
     let node = options.initial_member.map_or(node, NodeId);
     let member = NewMember::new(name, node, options.initial_members.iter().copied().map(NodeId), into);
+    check_initial_member(&member, "--initial-member")?;
     survivor
         .unsafe_bootstrap(&member, accepted, Store::default())
         .await

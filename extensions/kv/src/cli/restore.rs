@@ -6,7 +6,8 @@ use clap::Args;
 use quorate::NodeId;
 use quorate::admin::EngineKind;
 use quorate::backup::OpenBackup;
-use quorate::offline::{self, NewMember};
+use quorate::internal::{NamedBackup, check_initial_member};
+use quorate::offline::NewMember;
 use tokio::fs::File;
 
 use crate::console;
@@ -43,7 +44,7 @@ pub(crate) struct Restore {
 
 /// Creates the new member's log from the backup. An error names the fault of the backup or the directory, and the remedy.
 pub(crate) async fn run(options: &Restore) -> Result<(), String> {
-    let engine = match options.engine {
+    let engine = match options.engine.or(EngineChoice::default_of_features()) {
         None => EngineKind::of::<quorate::engine::DefaultEngine>(),
         #[cfg(feature = "__raft")]
         Some(EngineChoice::Raft) => EngineKind::of::<quorate::Raft>(),
@@ -55,12 +56,13 @@ pub(crate) async fn run(options: &Restore) -> Result<(), String> {
     let read_error =
         |error| format!("cannot read {}: {error}; correct its path or its rights", options.backup.display());
     let file = File::open(&options.backup).await.map_err(read_error)?;
-    let backup = OpenBackup::open(file).await.map_err(|error| error.to_string())?;
-    backup.check_cluster(&options.cluster).map_err(|error| format!("{error} with --cluster"))?;
+    let backup = NamedBackup::new(options.backup.display().to_string(), OpenBackup::open(file).await)?;
+    backup.check_cluster(&options.cluster)?;
     let members = options.initial_members.iter().copied().map(NodeId);
     let member = NewMember::new(&options.new_cluster, NodeId(options.id), members, &options.into);
-    let restored = offline::restore(backup, engine, &member, Store::default()).await;
-    let (keys, _) = restored.map_err(|error| error.to_string())?.counts();
+    check_initial_member(&member, "--id")?;
+    let store = backup.restore(engine, &member, Store::default()).await?;
+    let (keys, _) = store.counts();
     console::print(format_args!(
         "Done: {} is the data directory of node {} of cluster {}. Number of keys: {keys}.\n{}",
         options.into.display(),
@@ -118,7 +120,14 @@ mod tests {
         let words = [&backup, "--new-cluster", "kv-2", "--into", &into];
         let refused = restore(&words).await.unwrap_err();
         assert!(refused.contains("is of cluster local, not of kv"), "{refused}");
-        restore(&[&words[..], &["--cluster", "local"]].concat()).await.unwrap();
+        assert!(refused.starts_with(&backup), "the error names the file: {refused}");
+        let words = [&words[..], &["--cluster", "local"]].concat();
+        let refused = restore(&[&words[..], &["--initial-members", "2,3"]].concat()).await.unwrap_err();
+        assert!(refused.ends_with("does not name node 1; choose one of them with --id"), "{refused}");
+        let same_name = [&backup, "--new-cluster", "local", "--into", &into, "--cluster", "local"];
+        let refused = restore(&same_name).await.unwrap_err();
+        assert!(refused.contains("needs another name") && !refused.contains(&backup), "{refused}");
+        restore(&words).await.unwrap();
 
         let new = Node::builder("kv-2", 1, [1], Store::default()).storage(FileLog::open(&into).unwrap());
         let new = new.transport(LocalNetwork::new().transport(1)).start().unwrap();

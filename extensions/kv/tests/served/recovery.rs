@@ -30,6 +30,8 @@ fn recovery_needs_confirmation_for_its_disk_and_keeps_data() {
 
     let shown = recover(&survivor, &[]).unwrap();
     assert!(shown.contains("is lost, and it is unknown") && shown.contains("Nothing was done."), "{shown}");
+    let refused = recover(&survivor, &["--cluster", "other"]).unwrap_err();
+    assert!(refused.contains("belongs to cluster kv, not other"), "{refused}");
     let copy = survivor.with_file_name("copy-of-1");
     copy_directory(&survivor, &copy);
     let copy_output = recover(&copy, &[]).unwrap();
@@ -47,6 +49,9 @@ fn recovery_needs_confirmation_for_its_disk_and_keeps_data() {
     };
     let refused = recover_accepting("00").unwrap_err();
     assert!(refused.contains("was not accepted for its disk"), "{refused}");
+    let new = ["--new-cluster", "kv-2", "--into", new_data.to_str().unwrap(), "--accept-loss-of", store];
+    let refused = recover(&survivor, &[&new[..], &["--initial-members", "2,3"]].concat()).unwrap_err();
+    assert!(refused.contains("choose one of them with --initial-member"), "{refused}");
     cluster.add_options(&["--cluster", "kv-2"]);
     if selected::capabilities().membership_change {
         recover_accepting(store).unwrap();
