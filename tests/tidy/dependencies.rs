@@ -1,11 +1,13 @@
 //! The allowed dependencies between crates. Engines, storage and transports interact only through the traits of `consensus-api`.
 
+use std::path::{Path, PathBuf};
+
 use cargo_metadata::DependencyKind;
 use proc_macro2::{TokenStream, TokenTree};
 
 use crate::assert_none;
-use crate::tokens::{contains, inside, is, sequences};
-use crate::tree::{Source, files, packages};
+use crate::tokens::{contains, inside, is, sequences, string};
+use crate::tree::{Source, files, packages, root};
 
 /// For each package: its name, its allowed workspace dependencies, and its additional allowed dev-dependencies.
 const ALLOWED: [(&str, &[&str], &[&str]); 19] = [
@@ -140,6 +142,40 @@ fn testkit_violation(source: &Source) -> Option<String> {
         .then(|| format!("{}: uses the testkit; only tests/ beside src may", source.path))
 }
 
+/// Returns a violation if `user` is a file of an extension, and `used` is in `benches/`. Both paths
+/// are relative to the workspace root.
+fn benches_violation(user: &Path, used: &Path) -> Option<String> {
+    if !user.starts_with("extensions") {
+        return None;
+    }
+    let mut resolved = PathBuf::new();
+    for part in used {
+        if part == ".." {
+            resolved.pop();
+        } else {
+            resolved.push(part);
+        }
+    }
+    if !resolved.starts_with("benches") {
+        return None;
+    }
+    Some(format!("{} uses {}; move what both need to tests/", user.display(), resolved.display()))
+}
+
+/// Returns a violation for each file of `benches/` that an extension's `source` names by a relative
+/// path, as `#[path]` and `include!` do. Tests count too.
+fn included_benches(source: &Source) -> Vec<String> {
+    let file = Path::new(&source.path);
+    let tokens: Vec<_> = source.text.parse().into_iter().flat_map(TokenStream::into_iter).collect();
+    let mut violations = Vec::new();
+    for text in sequences(&tokens).iter().flatten().filter_map(string) {
+        if text.starts_with("../") {
+            violations.extend(benches_violation(file, &file.with_file_name(text)));
+        }
+    }
+    violations
+}
+
 /// Returns a violation for each `options!` struct in `source` that the facade does not export. Users of `quorate` could not set it.
 fn facade_violations(source: &Source, facade: &[TokenTree]) -> Vec<String> {
     let sequences = sequences(&source.tokens());
@@ -188,6 +224,39 @@ fn every_crate_of_the_table_exists() {
 #[test]
 fn dependencies_of_testkit_use_it_only_in_integration_tests() {
     assert_none(files("rs").iter().filter_map(testkit_violation));
+}
+
+#[test]
+fn extensions_use_nothing_of_benches() {
+    let relative = |path: &Path| path.strip_prefix(root()).expect("a path in the workspace").to_owned();
+    let mut violations = Vec::new();
+    for package in packages() {
+        let manifest = relative(package.manifest_path.as_std_path());
+        let dependencies = package.dependencies.iter().filter_map(|dependency| dependency.path.as_ref());
+        let targets = package.targets.iter().map(|target| &target.src_path);
+        for used in dependencies.chain(targets) {
+            violations.extend(benches_violation(&manifest, &relative(used.as_std_path())));
+        }
+    }
+    for source in files("rs").iter().filter(|source| source.path.starts_with("extensions/")) {
+        violations.extend(included_benches(source));
+    }
+    assert_none(violations);
+}
+
+#[test]
+fn extension_that_uses_benches_is_reported() {
+    let is_reported = |user, used| benches_violation(Path::new(user), Path::new(used)).is_some();
+    assert!(is_reported("extensions/kv/Cargo.toml", "benches/network"));
+    assert!(!is_reported("extensions/kv/Cargo.toml", "extensions/kv/benches/main.rs"));
+    assert!(!is_reported("benches/Cargo.toml", "benches/shared/mod.rs"));
+
+    let including = |path| {
+        let text = format!("#[cfg(test)]\n#[path = \"{path}\"]\nmod median;");
+        included_benches(&Source::new("extensions/kv/src/lib.rs", &text))
+    };
+    assert_eq!(including("../../../benches/shared/median.rs").len(), 1);
+    assert!(including("../benches/median.rs").is_empty());
 }
 
 #[test]
