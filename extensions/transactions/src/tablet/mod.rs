@@ -41,7 +41,7 @@ use crate::mutation::mutated;
 use crate::name::{Attempt, TransactionName};
 use crate::protocol::{
     Access, Answer, Command, Commit, Conditions, HeldKey, HoldScope, Keys, LISTED_LOCKS_MAX, Lease, Limits,
-    Query, QueueAction, Refusal, Reply, Resolution, Step, TRANSACTION_BYTES_MAX, Verdict,
+    Query, QueueAction, Refusal, Reply, Resolution, Step, Verdict,
 };
 use crate::range::covers;
 use crate::time::{HybridClock, HybridTime};
