@@ -5,12 +5,13 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use quorate::NodeId;
 use quorate::admin::{EngineKind, Membership};
+use quorate::internal::check_initial_member;
 use quorate::offline::{NewMember, check_empty};
 use serde_json::{Value, json};
 use storage_file::StoppedLog;
 
 use crate::options::{Options, node_id};
-use crate::text::printable;
+use crate::text::printable_lines;
 
 /// The new cluster, and the member of it whose directory is created.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -58,12 +59,7 @@ impl NewMemberOptions {
             self.initial_members.iter().copied(),
             directory,
         );
-        if !member.cluster.members.contains(&member.node) {
-            return Err(format!(
-                "--initial-members does not name node {}; choose one of them with --id",
-                member.node
-            ));
-        }
+        check_initial_member(&member, "--id")?;
         // The restore or the recovery judges an existing log, which an interrupted attempt may have left.
         if let Some(into) =
             self.into.as_ref().filter(|into| StoppedLog::locate(into).as_deref() != Some(directory))
@@ -118,9 +114,4 @@ pub(crate) fn done_json(member: &NewMember, engine: EngineKind, state: Option<&P
         "log_directory": member.directory.display().to_string(),
         "state_directory": state.map(|state| state.display().to_string()),
     })
-}
-
-/// Escapes the control characters in each line of `text`, and ends each line with a line feed.
-pub(crate) fn printable_lines(text: &str) -> String {
-    text.lines().map(|line| printable(line) + "\n").collect()
 }

@@ -43,6 +43,8 @@ mod coordination;
 mod error;
 mod event;
 mod history;
+#[doc(hidden)]
+pub mod internal;
 mod key_range;
 mod key_value;
 mod lease;
@@ -50,6 +52,7 @@ mod lease_id;
 mod lock;
 mod observer;
 mod queue;
+mod queue_head;
 mod range_query;
 mod refusal;
 mod revision;
