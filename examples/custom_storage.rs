@@ -81,7 +81,7 @@ impl Contents {
         }
         file.set_len(valid_bytes)?;
         file.sync_all()?;
-        File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()?;
+        durable::sync_name(path)?; // from the crate `quorate-durable`
         self.file = Some(file);
         let Some(found) = found else { return self.append(owner).map(|()| owner.1) };
         if found.0 == owner.0 {

@@ -65,6 +65,10 @@ mod prefetch;
 mod readiness;
 mod shared_memory_log;
 mod start;
+#[cfg(all(test, target_os = "linux"))]
+#[allow(unreachable_pub, reason = "shared with other crates")]
+#[path = "../../tests/support/strace.rs"]
+mod strace;
 mod system_clock;
 mod timer;
 mod worker;

@@ -1,12 +1,12 @@
 //! [`DatabaseCopy`]: copies the directory of a state on disk, without opening its database.
 
 use std::ffi::OsString;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use consensus_api::StorageError;
-use storage_file::disk::RealFolder;
+use durable::Access;
 
 use crate::offline::destination::{check_empty, names_in};
 use crate::offline::error::OfflineError;
@@ -47,13 +47,12 @@ impl DatabaseCopy {
 
     /// Copies the databases durably. Each gets its name only once it is complete.
     pub(super) fn run(&self) -> Result<(), StorageError> {
-        RealFolder::open(&self.to).map_err(StorageError::io("cannot create the directory", &self.to))?;
+        durable::create_directory(&self.to, Access::OwnerOnly).map_err(storage_error)?;
         let incomplete = self.to.join(INCOMPLETE);
         let names = names_in(&self.from)?;
         for name in names.iter().filter(|name| has_prefix(name, DATABASE) || has_prefix(name, RECEIVED)) {
             copy_tree(&self.from.join(name), &incomplete)?;
-            let renamed = fs::rename(&incomplete, self.to.join(name)).and_then(|()| sync(&self.to));
-            renamed.map_err(StorageError::io("cannot write", &self.to))?;
+            durable::rename(&incomplete, &self.to.join(name)).map_err(storage_error)?;
         }
         Ok(())
     }
@@ -66,19 +65,19 @@ fn has_prefix(name: &OsString, prefix: &str) -> bool {
 /// Copies a file or a directory, and syncs the copy.
 fn copy_tree(from: &Path, to: &Path) -> Result<(), StorageError> {
     if from.is_dir() {
-        RealFolder::open(to).map_err(StorageError::io("cannot create the directory", to))?;
+        durable::create_directory(to, Access::OwnerOnly).map_err(storage_error)?;
         names_in(from)?.iter().try_for_each(|name| copy_tree(&from.join(name), &to.join(name)))?;
-        return sync(to).map_err(StorageError::io("cannot write", to));
+        return durable::sync_directory(to).map_err(storage_error);
     }
     let mut original = File::open(from).map_err(StorageError::io("cannot read", from))?;
     let mut options = File::options();
     std::os::unix::fs::OpenOptionsExt::mode(options.write(true).create_new(true), 0o600);
     let copied = options
         .open(to)
-        .and_then(|mut copy| io::copy(&mut original, &mut copy).and_then(|_| copy.sync_all()));
+        .and_then(|mut copy| io::copy(&mut original, &mut copy).and_then(|_| durable::sync_all(&copy)));
     copied.map_err(StorageError::io("cannot copy to", to))
 }
 
-fn sync(directory: &Path) -> io::Result<()> {
-    File::open(directory)?.sync_all()
+fn storage_error(error: durable::Error) -> StorageError {
+    StorageError::io(error.operation, error.path)(error.cause)
 }

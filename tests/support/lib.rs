@@ -24,6 +24,8 @@ pub mod proxy;
 #[cfg(feature = "__engine")]
 pub mod selected;
 pub mod skewed_clock;
+#[cfg(target_os = "linux")]
+pub mod strace;
 pub mod sum;
 #[cfg(feature = "tcp")]
 mod tcp_network;

@@ -8,16 +8,17 @@ use crate::tokens::{contains, inside, is, sequences};
 use crate::tree::{Source, files, packages};
 
 /// For each package: its name, its allowed workspace dependencies, and its additional allowed dev-dependencies.
-const ALLOWED: [(&str, &[&str], &[&str]); 19] = [
+const ALLOWED: [(&str, &[&str], &[&str]); 20] = [
     ("quorate-consensus-api", &[], &["quorate-testkit"]),
     ("quorate-raft", &["quorate-consensus-api"], &["quorate-testkit"]),
     ("quorate-paxos", &["quorate-consensus-api"], &["quorate-testkit"]),
     ("quorate-registers", &["quorate-consensus-api", "quorate-paxos", "quorate-node"], &[]),
     ("quorate-credentials", &["quorate-consensus-api"], &[]),
     ("quorate-transport-tcp", &["quorate-consensus-api", "quorate-credentials"], &["quorate-testkit"]),
-    ("quorate-storage-file", &["quorate-consensus-api"], &["quorate-testkit"]),
+    ("quorate-durable", &[], &[]),
+    ("quorate-storage-file", &["quorate-consensus-api", "quorate-durable"], &["quorate-testkit"]),
     ("quorate-replica", &["quorate-consensus-api"], &[]),
-    ("quorate-node", &["quorate-consensus-api", "quorate-replica"], &["quorate-testkit"]),
+    ("quorate-node", &["quorate-consensus-api", "quorate-durable", "quorate-replica"], &["quorate-testkit"]),
     (
         "quorate-client",
         &["quorate-consensus-api", "quorate-credentials", "quorate-node"],
@@ -30,12 +31,18 @@ const ALLOWED: [(&str, &[&str], &[&str]); 19] = [
     ),
     (
         "quorate-discovery",
-        &["quorate-consensus-api", "quorate-credentials", "quorate-node", "quorate-storage-file"],
+        &[
+            "quorate-consensus-api",
+            "quorate-credentials",
+            "quorate-durable",
+            "quorate-node",
+            "quorate-storage-file",
+        ],
         &["quorate"],
     ),
     (
         "quorate-partitions",
-        &["quorate-client", "quorate-consensus-api", "quorate-node"],
+        &["quorate-client", "quorate-consensus-api", "quorate-durable", "quorate-node"],
         &["quorate", "quorate-storage-file", "quorate-testkit"],
     ),
     (
@@ -59,6 +66,7 @@ const ALLOWED: [(&str, &[&str], &[&str]); 19] = [
             "quorate-paxos",
             "quorate-registers",
             "quorate-transport-tcp",
+            "quorate-durable",
             "quorate-storage-file",
             "quorate-node",
             "quorate-client",

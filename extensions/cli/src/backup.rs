@@ -91,10 +91,8 @@ pub(crate) async fn store<T>(
     // Check again: a file may have appeared at the destination meanwhile.
     let destination = target::resolve(file, overwrite)?;
     temporary_path.persist(&destination).map_err(|error| write_error(error.error))?;
-    if let Ok(directory) = File::open(target::directory(&destination)).await {
-        // Makes the rename durable, if the file system and the directory's permissions allow it. The backup is in place in any case.
-        let _ = directory.sync_all().await;
-    }
+    // The backup is in place even if the directory's permissions do not allow the sync.
+    let _ = tokio::task::spawn_blocking(move || durable::sync_name(&destination)).await;
     Ok(info)
 }
 

@@ -1,11 +1,10 @@
 //! [`StateFile`]: stores a machine's persistent state in the file `discovery`, next to the log.
 
-use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write as _};
-#[cfg(unix)]
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use durable::Access;
 use serde::{Deserialize, Serialize};
 
 use crate::appended::Appended;
@@ -57,33 +56,26 @@ impl State {
 const HEADER: &[u8; 6] = b"QDISC\x01";
 const NAME: &str = "discovery";
 
-/// The path of the state file, and the options for creating it.
+/// The path of the state file, and the users who may access it.
 #[derive(Debug)]
 pub(crate) struct StateFile {
     path: PathBuf,
-    options: fs::OpenOptions,
+    access: Access,
 }
 
 impl StateFile {
     /// Creates `directory` if necessary, and reads the state file in it. The state is `None` if the file does not exist.
     pub(crate) fn open(directory: &Path, owner_only: bool) -> Result<(Self, Option<State>), DiscoveryError> {
         let path = directory.join(NAME);
-        let failed = |error| DiscoveryError::of_file(&path, &error);
-        let (mut builder, mut options) = (fs::DirBuilder::new(), File::options());
-        if owner_only {
-            #[cfg(unix)]
-            builder.mode(0o700);
-            #[cfg(unix)]
-            options.mode(0o600);
-        }
-        options.write(true).create(true).truncate(true);
-        builder.recursive(true).create(directory).map_err(failed)?;
+        let failed = |error: io::Error| DiscoveryError::of_file(&path, &error);
+        let access = if owner_only { Access::OwnerOnly } else { Access::Umask };
+        durable::create_directory(directory, access).map_err(|error| failed(error.into()))?;
         let state = match fs::read(&path) {
             Ok(bytes) => Some(decode(&bytes).ok_or_else(|| DiscoveryError(damage_message(&path)))?),
             Err(error) if error.kind() == ErrorKind::NotFound => None,
             Err(error) => return Err(failed(error)),
         };
-        Ok((Self { path, options }, state))
+        Ok((Self { path, access }, state))
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -95,17 +87,10 @@ impl StateFile {
         let body = postcard::to_stdvec(state).map_err(io::Error::other)?;
         // The log shares the directory, and deletes all files `*.new` when it opens.
         let temporary_path = self.path.with_extension("tmp");
-        let mut file = self.options.open(&temporary_path)?;
-        file.write_all(HEADER)?;
-        file.write_all(&crc32c::crc32c(&body).to_le_bytes())?;
-        file.write_all(&body)?;
-        file.sync_all()?;
-        fs::rename(&temporary_path, &self.path)?;
-        match self.path.parent().map_or(Ok(()), |directory| File::open(directory)?.sync_all()) {
-            // Some file systems cannot sync a directory.
-            Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => Ok(()),
-            synced => synced,
-        }
+        let mut content = HEADER.to_vec();
+        content.extend(crc32c::crc32c(&body).to_le_bytes());
+        content.extend(body);
+        Ok(durable::replace_file(&self.path, &temporary_path, &content, self.access)?)
     }
 }
 
@@ -143,6 +128,15 @@ mod tests {
         fs::create_dir(root.path().join("plain")).unwrap();
         fs::write(root.path().join("plain").join(NAME), "").unwrap();
         assert_eq!((modes("private"), modes("shared")), ([0o600, 0o700], modes("plain")));
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn state_file_is_durable_on_any_file_system() {
+        ::tests::strace::check_directory_creation(|directory| {
+            let (file, _) = StateFile::open(directory, true).map_err(io::Error::other)?;
+            file.save(&State::default())
+        });
     }
 
     #[test]

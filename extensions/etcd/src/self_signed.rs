@@ -1,12 +1,11 @@
 //! Generates the certificates of `--auto-tls` and `--peer-auto-tls`.
 
 use std::error::Error;
-use std::fs::{self, DirBuilder, File};
-use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs;
 use std::time::{Duration, SystemTime};
 
 use credentials::tls::{Certificate, CertificateAudit, Source};
+use durable::Access;
 use quorate_etcd::TlsConfig;
 use rcgen::{CertificateParams, DnType, KeyPair};
 
@@ -44,14 +43,12 @@ fn generate(config: &TlsConfig, content: &SelfSigned) -> Result<(), Box<dyn Erro
     let key = KeyPair::generate()?;
     let certificate = params.self_signed(&key)?;
     if let Some(directory) = config.certificate.parent() {
-        DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+        durable::create_directory(directory, Access::OwnerOnly)?;
     }
     // The certificate is written last, so that a crash never leaves it with another key.
     let _ = fs::remove_file(&config.certificate);
     for (path, text) in [(&config.key, key.serialize_pem()), (&config.certificate, certificate.pem())] {
-        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
+        durable::replace_file(path, &path.with_extension("tmp"), text.as_bytes(), Access::OwnerOnly)?;
     }
     Ok(())
 }

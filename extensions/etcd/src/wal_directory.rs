@@ -1,9 +1,10 @@
 //! Guards `--wal-dir`. A member whose flag has changed, or whose disk is not mounted, must not start with an empty log.
 
-use std::fs::{self, DirBuilder, File};
-use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::DirBuilderExt;
+use std::fs;
+use std::io::{self, ErrorKind};
 use std::path::Path;
+
+use durable::Access;
 
 /// The file in the data directory that names the log's directory, if that is elsewhere.
 const RECORD: &str = "wal-dir";
@@ -42,13 +43,10 @@ pub fn check(data: &Path, log: &Path) -> Result<(), String> {
     if previous.as_ref() == Some(&path) {
         return Ok(());
     }
-    DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(log)
-        .map_err(|error| format!("--wal-dir: {path}: {error}"))?;
-    let mut file = File::create(&record).map_err(problem)?;
-    file.write_all(path.as_bytes()).and_then(|()| file.sync_all()).map_err(problem)
+    durable::create_directory(log, Access::OwnerOnly).map_err(|error| format!("--wal-dir: {error}"))?;
+    let temporary = record.with_extension("tmp");
+    durable::replace_file(&record, &temporary, path.as_bytes(), Access::Umask)
+        .map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
@@ -69,5 +67,11 @@ mod tests {
         }
         fs::create_dir(&outside).unwrap();
         assert!(check(data, &outside).unwrap_err().contains("both exist"));
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn wal_directory_is_durable_on_any_file_system() {
+        ::tests::strace::check_directory_creation(|log| check(tempfile::tempdir().unwrap().path(), log));
     }
 }

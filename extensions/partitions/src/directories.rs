@@ -16,6 +16,7 @@ use std::{io, iter};
 
 use consensus_api::database::{ExportFn, Records};
 use consensus_api::{Failure, GroupId};
+use durable::Access;
 use node::{DiskError, Host, OnDisk};
 
 use crate::builder::PartitionsBuilder;
@@ -69,11 +70,7 @@ impl<D: DiskPartition> Directories<D> {
     /// Creates and locks `root`, and removes the exports of an earlier process.
     pub(crate) fn new(root: &Path, open: Arc<OpenFn<D>>) -> io::Result<Self> {
         let root = std::path::absolute(root)?;
-        create_private(&root)?;
-        // A replica makes its own directory durable, but not the name of `root`.
-        if cfg!(unix) {
-            root.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())?;
-        }
+        durable::create_directory(&root, Access::OwnerOnly)?;
         let lock = File::create(root.join("LOCK"))?;
         lock.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => io::Error::other("another host uses it; stop that host"),
@@ -109,7 +106,7 @@ impl<D: DiskPartition> Directories<D> {
         }
         let mut names = (1..=u32::MAX).map(|number| self.root.join(format!("orphan-{}-{number}", group.0)));
         let orphan = names.find(|name| !name.exists()).ok_or(io::ErrorKind::AlreadyExists)?;
-        fs::rename(&path, &orphan)?;
+        durable::rename(&path, &orphan)?;
         tracing::warn!(
             "group {group} has a database but no log, so the database is moved to {}; delete it once the partition is healthy",
             orphan.display()
@@ -217,7 +214,8 @@ impl Drop for Scratch {
     }
 }
 
-/// Creates a directory and its parents. Only the owner of the process can read them.
+/// Creates a temporary directory and its parents, without a sync. Only the owner of the process can
+/// read them.
 fn create_private(path: &Path) -> io::Result<()> {
     let mut builder = fs::DirBuilder::new();
     #[cfg(unix)]

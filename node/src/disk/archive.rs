@@ -21,7 +21,7 @@ use bytes::{Buf, BufMut, Bytes};
 pub(super) use consensus_api::database::CHECKPOINT_MAGIC;
 use consensus_api::{SNAPSHOT_CHUNK_BYTES_MAX, Snapshot};
 
-use crate::disk::directory::{OwnedDirectory, io_error, names_in, sync_directory};
+use crate::disk::directory::{OwnedDirectory, io_error, names_in};
 
 pub(super) const MAGIC_BYTES: usize = 16;
 pub(super) const ARCHIVE_MAGIC: &[u8; MAGIC_BYTES] = b"quorate files 1\n";
@@ -179,7 +179,9 @@ impl Unpacker {
         if self.manifest.is_some() || !self.items.is_empty() {
             return Err(invalid("it is cut short"));
         }
-        self.directories.iter().try_for_each(|directory| sync_directory(directory))?;
+        for directory in &self.directories {
+            durable::sync_directory(directory)?;
+        }
         Ok(self.directory)
     }
 
@@ -216,7 +218,7 @@ impl Unpacker {
             if is_sync_due {
                 wait_for_sync(self.sync.take())?;
                 let file = file.try_clone()?;
-                self.sync = Some(thread::Builder::new().spawn(move || file.sync_data())?);
+                self.sync = Some(thread::Builder::new().spawn(move || durable::sync_data(&file))?);
             }
             Ok(bytes.len())
         };
@@ -244,7 +246,7 @@ impl Unpacker {
                     return Err(invalid(&format!("the checksum of {:?} is wrong", item.path)));
                 }
                 Some((file, ..)) => wait_for_sync(self.sync.take())
-                    .and_then(|()| file.sync_all())
+                    .and_then(|()| durable::sync_all(&file))
                     .map_err(io_error("sync", &path))?,
             }
             self.items.pop_front();

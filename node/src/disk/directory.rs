@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use consensus_api::Index;
+use durable::Access;
 
 const LOCK: &str = "LOCK";
 const DATABASE: &str = "db-";
@@ -29,10 +30,7 @@ pub(super) fn io_error<'a>(what: &'static str, path: &'a Path) -> impl FnOnce(io
 
 /// Creates and locks `root`, and removes the leftovers of a crash. Returns the lock, and the number of the database, if there is one.
 pub(super) fn open(root: &Path) -> io::Result<(File, Option<u64>)> {
-    let mut builder = fs::DirBuilder::new();
-    #[cfg(unix)]
-    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder.recursive(true).create(root).map_err(io_error("create", root))?;
+    durable::create_directory(root, Access::OwnerOnly)?;
     let names = names_in(root)?;
     let newest = names.iter().filter_map(|name| number_of(name, DATABASE)).max();
     let is_own = |name: &&String| {
@@ -53,7 +51,7 @@ pub(super) fn open(root: &Path) -> io::Result<(File, Option<u64>)> {
         TryLockError::Error(error) => io_error("lock", root)(error),
     })?;
     // The newest database must be durable before an older database is removed.
-    root.ancestors().take(2).try_for_each(sync_directory)?;
+    durable::sync_directory(root)?;
     let names = names_in(root)?;
     let newest = names.iter().filter_map(|name| number_of(name, DATABASE)).max();
     let is_replaced = |name: &str| number_of(name, DATABASE).is_some_and(|number| Some(number) < newest);
@@ -80,20 +78,6 @@ pub(super) fn remove_received(root: &Path, applied: Index) {
         .into_iter()
         .filter(is_obsolete)
         .for_each(|name| remove(&root.join(name)));
-}
-
-/// Renames a directory within its parent, durably.
-pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    fs::rename(from, to).map_err(io_error("rename", from))?;
-    to.parent().map_or(Ok(()), sync_directory)
-}
-
-/// Makes the names in a directory durable. Windows has no such operation.
-pub(super) fn sync_directory(path: &Path) -> io::Result<()> {
-    if cfg!(windows) {
-        return Ok(());
-    }
-    File::open(path).and_then(|directory| directory.sync_all()).map_err(io_error("sync", path))
 }
 
 /// Returns the sorted names in a directory.
@@ -161,5 +145,14 @@ impl Drop for OwnedDirectory {
         if *self.is_obsolete.get_mut() {
             remove(&self.path);
         }
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn state_directory_is_durable_on_any_file_system() {
+        crate::strace::check_directory_creation(|root| super::open(root).map(drop));
     }
 }

@@ -245,9 +245,11 @@ impl SnapshotWriter for Receiver {
 fn keep_received(unpacker: Unpacker, path: PathBuf) -> io::Result<()> {
     let files = unpacker.finish()?;
     if path.try_exists()? {
-        return path.parent().map_or(Ok(()), directory::sync_directory);
+        durable::sync_name(&path)?;
+    } else {
+        durable::rename(files.path(), &path)?;
     }
-    directory::rename(files.path(), &path)
+    Ok(())
 }
 
 /// A value that is dropped on a pool, because deleting large files would block the runtime.

@@ -182,8 +182,8 @@ impl<D: DiskStateMachine> Files<D> {
             }
         }
         drop(database);
-        directory::sync_directory(staged)?;
-        directory::rename(staged, &directory::database(&self.root, number))?;
+        durable::sync_directory(staged)?;
+        durable::rename(staged, &directory::database(&self.root, number))?;
         self.open(number)
     }
 }

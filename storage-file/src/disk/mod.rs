@@ -6,12 +6,12 @@ pub(crate) mod read_only;
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-use rustix::io::Errno;
+use durable::Access;
 
 /// A directory and its files. File names contain no path separators.
 pub trait Folder: Send + Sync + 'static {
@@ -145,20 +145,9 @@ impl RealFolder {
     /// Opens the directory `path` like [`open`](Self::open). If `owner_only` is `false`, only the umask limits the modes of new
     /// directories and files.
     pub fn open_with(path: &Path, owner_only: bool) -> io::Result<Self> {
-        let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-        if !path.is_dir() {
-            parent.map_or(Ok(()), |parent| Self::open_with(parent, owner_only).map(drop))?;
-            match fs::DirBuilder::new().mode(if owner_only { 0o700 } else { 0o777 }).create(path) {
-                Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
-                _ => {}
-            }
-        }
-        // Sync even if the directory existed: its creator may have been killed before this sync.
-        match sync_directory(parent.unwrap_or(Path::new("."))) {
-            // Permission to create a directory does not imply permission to read its parent.
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
-            synced => synced?,
-        }
+        let access = if owner_only { Access::OwnerOnly } else { Access::Umask };
+        // Callers add the operation and the path, and need the error number of the system.
+        durable::create_directory(path, access).map_err(|error| error.cause)?;
         Ok(Self { path: path.to_owned(), owner_only })
     }
 
@@ -172,33 +161,6 @@ impl RealFolder {
     /// Returns a handle for `path` without checking or creating the directory.
     pub(crate) const fn unchecked(path: PathBuf) -> Self {
         Self { path, owner_only: true }
-    }
-}
-
-/// Syncs a directory if its file system supports that. Read-only file systems, mount points and shares of a virtual machine's host may
-/// not. PostgreSQL and SQLite ignore that error too.
-fn sync_directory(path: &Path) -> io::Result<()> {
-    let directory = fs::File::open(path)?;
-    match or_plain_fsync(directory.sync_all(), || Ok(rustix::fs::fsync(&directory)?)) {
-        Err(error) if is_unsupported(&error) => Ok(()),
-        synced => synced,
-    }
-}
-
-/// Returns whether `error` means that the file system does not support the operation.
-fn is_unsupported(error: &io::Error) -> bool {
-    let unsupported_codes =
-        [Errno::INVAL, Errno::BADF, Errno::NOTSUP, Errno::OPNOTSUPP, Errno::NOSYS, Errno::NOTTY];
-    Errno::from_io_error(error).is_some_and(|error| unsupported_codes.contains(&error))
-}
-
-/// Returns `synced`, or on macOS the result of `plain` if the full sync is unsupported.
-///
-/// On macOS, `std` syncs also flush the disk's write cache. Network shares do not support that and get a plain `fsync`, as in SQLite.
-fn or_plain_fsync(synced: io::Result<()>, plain: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-    match synced {
-        Err(error) if cfg!(any(target_vendor = "apple", test)) && is_unsupported(&error) => plain(),
-        synced => synced,
     }
 }
 
@@ -269,7 +231,7 @@ impl Folder for RealFolder {
     }
 
     fn sync(&self) -> io::Result<()> {
-        sync_directory(&self.path)
+        durable::sync_directory(&self.path).map_err(|error| error.cause)
     }
 
     fn folder(&self, name: &str) -> io::Result<Arc<dyn Folder>> {
@@ -364,7 +326,7 @@ impl File for fs::File {
     }
 
     fn sync(&self) -> io::Result<()> {
-        or_plain_fsync(self.sync_data(), || Ok(rustix::fs::fsync(self)?))
+        durable::sync_data(self)
     }
 }
 

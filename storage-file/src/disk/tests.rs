@@ -9,12 +9,8 @@ use super::*;
 #[test]
 fn open_parent_without_sync_support_succeeds() {
     let parent = fs::File::open("/proc").unwrap();
-    assert_eq!(parent.sync_all().unwrap_err().raw_os_error(), Some(Errno::INVAL.raw_os_error()));
+    assert_eq!(parent.sync_all().unwrap_err().raw_os_error(), Some(rustix::io::Errno::INVAL.raw_os_error()));
     RealFolder::open(Path::new("/proc/self")).unwrap();
-    assert!(
-        !is_unsupported(&io::Error::from_raw_os_error(Errno::IO.raw_os_error())),
-        "an I/O error does not mean unsupported"
-    );
 }
 
 /// Root can read every directory, so this test is only meaningful for other users.
@@ -28,14 +24,6 @@ fn open_parent_writable_but_unreadable_succeeds() {
     let opened = RealFolder::open(&parent.join("log"));
     allow(0o700);
     opened.unwrap();
-}
-
-#[test]
-fn full_sync_unsupported_falls_back_to_fsync() {
-    let failed = |errno: Errno| Err(io::Error::from(errno));
-    or_plain_fsync(failed(Errno::NOTSUP), || Ok(())).unwrap();
-    or_plain_fsync(failed(Errno::IO), || Ok(())).expect_err("a failed sync must not be retried");
-    or_plain_fsync(failed(Errno::NOTSUP), || failed(Errno::IO)).unwrap_err();
 }
 
 #[test]

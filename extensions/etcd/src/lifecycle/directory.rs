@@ -13,11 +13,11 @@
 //! With `--wal-dir`, the logs are in that directory.
 
 use std::fmt::Display;
-use std::fs::{self, DirBuilder, File, TryLockError};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs::{self, File, TryLockError};
+use std::io;
 use std::path::{Path, PathBuf};
 
+use durable::Access;
 use quorate::storage::StoppedLog;
 
 use super::origin::Origin;
@@ -34,8 +34,8 @@ const RESTORING: &str = "restoring";
 pub struct DataDirectory {
     path: PathBuf,
     log: PathBuf,
-    /// Holds the lock.
-    handle: File,
+    /// The open directory, which holds the lock.
+    _lock: File,
 }
 
 impl DataDirectory {
@@ -44,8 +44,8 @@ impl DataDirectory {
     /// # Errors
     /// If the directory cannot be created, or another process uses it.
     pub fn open(path: &Path, log: &Path) -> Result<Self, String> {
-        let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
-        let handle = created.and_then(|()| File::open(path)).map_err(at(path))?;
+        durable::create_directory(path, Access::OwnerOnly).map_err(|error| error.to_string())?;
+        let handle = File::open(path).map_err(|error| format!("cannot open {}: {error}", path.display()))?;
         // Some file systems cannot lock a directory. The log has a lock of its own.
         if let Err(TryLockError::WouldBlock) = handle.try_lock() {
             let path = path.display();
@@ -53,7 +53,7 @@ impl DataDirectory {
                 "{path} is in use by another process; stop it, or choose another --data-dir"
             ));
         }
-        Ok(Self { path: path.to_owned(), log: log.to_owned(), handle })
+        Ok(Self { path: path.to_owned(), log: log.to_owned(), _lock: handle })
     }
 
     /// Opens the directory for a start, and completes or discards an interrupted recovery.
@@ -134,7 +134,7 @@ impl DataDirectory {
     /// # Errors
     /// If the directory cannot be synced.
     pub fn sync(&self) -> Result<(), String> {
-        self.handle.sync_all().map_err(at(&self.path))
+        durable::sync_directory(&self.path).map_err(|error| error.to_string())
     }
 
     /// Removes the files of a failed restore. If a file remains, so does the mark of an incomplete restore.
@@ -157,9 +157,9 @@ impl DataDirectory {
         // A missing disk of `--wal-dir` must not look like a completed rename.
         if !self.log.try_exists()? || self.new_log().try_exists()? {
             self.rename_log()?;
-            rename(&self.new_log(), &self.log)?;
+            durable::rename(&self.new_log(), &self.log)?;
         }
-        rename(&self.path.join(NEW_ORIGIN), &self.path.join(ORIGIN))
+        Ok(durable::rename(&self.path.join(NEW_ORIGIN), &self.path.join(ORIGIN))?)
     }
 
     fn rename_log(&self) -> io::Result<()> {
@@ -167,22 +167,14 @@ impl DataDirectory {
             return Ok(());
         }
         remove(&self.old_log())?;
-        rename(&self.log, &self.old_log())
+        Ok(durable::rename(&self.log, &self.old_log())?)
     }
 
     fn write_origin(&self, name: &str, origin: &Origin) -> io::Result<()> {
         let partial = self.path.join(PARTIAL_ORIGIN);
-        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&partial)?;
-        file.write_all(&serde_json::to_vec_pretty(origin)?)?;
-        file.sync_all()?;
-        rename(&partial, &self.path.join(name))
+        let content = serde_json::to_vec_pretty(origin)?;
+        Ok(durable::replace_file(&self.path.join(name), &partial, &content, Access::OwnerOnly)?)
     }
-}
-
-/// Renames a file or a directory durably, within its directory.
-fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    fs::rename(from, to)?;
-    to.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
 }
 
 /// Removes a file or a directory, if it exists.
@@ -239,5 +231,16 @@ mod tests {
         fs::write(first.restoring(), "").unwrap();
         drop(first);
         assert!(refusal().contains("was interrupted"));
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn data_directory_is_durable_on_any_file_system() {
+        ::tests::strace::check_directory_creation(|path| {
+            let directory = DataDirectory::open_for_member(path, &path.join(LOG))?;
+            fs::create_dir(directory.log()).unwrap();
+            directory.set_log_aside()?;
+            directory.sync()
+        });
     }
 }

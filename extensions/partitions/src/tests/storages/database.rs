@@ -103,3 +103,11 @@ fn directory_in_use_is_rejected() {
     let second = Directories::new(root.path(), Arc::new(DiskTable::open));
     assert!(second.is_err_and(|error| error.to_string().contains("another host uses it")));
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn directory_of_host_is_durable_on_any_file_system() {
+    tests::strace::check_directory_creation(|root| {
+        Directories::new(root, Arc::new(DiskTable::open)).map(drop)
+    });
+}
