@@ -20,6 +20,7 @@
 //! # Ok(()) }
 //! ```
 
+mod accept_loop;
 #[cfg(feature = "tls")]
 mod audit;
 #[cfg(all(test, feature = "tls"))]
@@ -27,12 +28,18 @@ mod audit;
 #[path = "../../tests/support/authority.rs"]
 mod authority;
 mod byte_stream;
+#[cfg(test)]
+mod captured_log;
 mod compat;
+mod connection_tasks;
 mod dialer;
 mod incoming;
+#[doc(hidden)]
+pub mod internal;
 mod log_throttle;
 #[cfg(feature = "tls")]
 pub mod pem;
+mod port_listener;
 mod printable;
 mod refusal_log;
 mod reload_failures;

@@ -1,9 +1,10 @@
 //! [`Acceptor`]: the task that accepts connections of peers.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use consensus_api::NodeId;
+use credentials::internal::{AcceptLoop, ConnectionLimit};
 use credentials::{ByteStream, Incoming, Socket};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::{AbortHandle, JoinSet};
@@ -30,11 +31,9 @@ type InboundConnection = (Socket<ByteStream>, Handshake, Arc<PeerProcess>);
 /// Accepts connections and owns their tasks. Dropping the acceptor aborts these tasks.
 #[derive(Debug)]
 pub(crate) struct Acceptor {
-    incoming: Incoming,
+    /// Accepts connections, and runs their handshakes. A refused connection has the result `None`.
+    handshakes: AcceptLoop<Option<InboundConnection>>,
     registry: Arc<Registry>,
-    handshakes: JoinSet<Option<InboundConnection>>,
-    /// The handshakes in progress, oldest first.
-    pending: VecDeque<AbortHandle>,
     readers: JoinSet<()>,
     /// The reader of each peer and purpose.
     current: HashMap<(NodeId, Purpose), AbortHandle>,
@@ -48,11 +47,10 @@ impl Acceptor {
         registry: Arc<Registry>,
         removed_peers: UnboundedReceiver<NodeId>,
     ) -> Self {
+        let limit = ConnectionLimit::Pending(registry.config.handshakes_max);
         Self {
-            incoming,
+            handshakes: AcceptLoop::new("the members' port", incoming, limit),
             registry,
-            handshakes: JoinSet::new(),
-            pending: VecDeque::new(),
             readers: JoinSet::new(),
             current: HashMap::new(),
             removed_peers,
@@ -62,17 +60,10 @@ impl Acceptor {
     /// Runs the accept loop until the task is aborted.
     pub(crate) async fn run(mut self) {
         loop {
+            let handshake = |stream, _| admit_peer(stream, Arc::clone(&self.registry));
             tokio::select! {
-                accepted = self.incoming.accept() => match accepted {
-                    Ok(stream) => self.spawn_handshake(stream),
-                    Err(error) => {
-                        // The end is reported only once, so earlier errors must not throttle it.
-                        let cause = if self.incoming.has_ended() { "ended" } else { "accept" };
-                        self.registry.log_listener_error(cause, &format_args!("cannot accept a connection: {error}"));
-                    }
-                },
-                Some(finished) = self.handshakes.join_next() => {
-                    if let Ok(Some(connection)) = finished {
+                admitted = self.handshakes.next_result(handshake) => {
+                    if let Some(connection) = admitted {
                         self.start_reading(connection);
                     }
                 }
@@ -80,27 +71,6 @@ impl Acceptor {
                 Some(peer) = self.removed_peers.recv() => self.abort_readers(peer),
             }
         }
-    }
-
-    /// Spawns the handshake of a new connection. At the limit, aborts the oldest pending handshake: a real peer finishes quickly, so the
-    /// oldest connection is most likely idle.
-    fn spawn_handshake(&mut self, stream: ByteStream) {
-        self.pending.retain(|handshake| !handshake.is_finished());
-        if self.pending.len() >= self.registry.config.handshakes_max
-            && let Some(oldest) = self.pending.pop_front()
-        {
-            oldest.abort();
-            let reason = "too many connections without a handshake: the oldest is dropped each time";
-            self.registry.log_listener_error("handshakes", &reason);
-        }
-        let (registry, address) = (Arc::clone(&self.registry), Caller(stream.remote_addr()));
-        let handshake = async move {
-            accept_handshake(stream, address, &registry)
-                .await
-                .map_err(|close_reason| log_refusal(&registry, address, &close_reason))
-                .ok()
-        };
-        self.pending.push_back(self.handshakes.spawn(handshake.in_current_span()));
     }
 
     /// Spawns the reader of a connection, and aborts the peer's previous reader for the same purpose.
@@ -125,6 +95,18 @@ impl Acceptor {
             }
             is_other_peer
         });
+    }
+}
+
+/// Runs the handshake of a new connection. Logs a refusal, and then returns `None`.
+async fn admit_peer(stream: ByteStream, registry: Arc<Registry>) -> Option<InboundConnection> {
+    let address = Caller(stream.remote_addr());
+    match accept_handshake(stream, address, &registry).await {
+        Ok(connection) => Some(connection),
+        Err(close_reason) => {
+            log_refusal(&registry, address, &close_reason);
+            None
+        }
     }
 }
 

@@ -26,7 +26,6 @@ use crate::security::Security;
 /// Maximum number of throttled subjects for peers. Unknown nodes have a separate limit, because anyone can forge node IDs.
 const REPORTS_OF_PEERS_MAX: usize = 4096;
 const REPORTS_OF_OTHERS_MAX: usize = 256;
-const REPORTS_OF_LISTENER_MAX: usize = 8;
 /// Timeout of the liveness probe of a peer's old process. A member that has moved from a dead machine is delayed by this duration.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Minimum interval between 2 events about unknown peers. It applies to all peers together.
@@ -55,8 +54,6 @@ struct State {
     refusals_of_others: LogThrottle<(NodeId, u8)>,
     /// Inbound connections that were closed before a hello, by source address and cause.
     callers: LogThrottle<(Option<IpAddr>, &'static str)>,
-    /// Problems of the listener that no single caller causes.
-    listener: LogThrottle<&'static str>,
     /// Closed connections of peers, by cause.
     closings: LogThrottle<(NodeId, &'static str)>,
     /// Peers whose process was admitted again after another process had replaced it.
@@ -87,7 +84,6 @@ impl Registry {
             refusals: LogThrottle::new(REPORTS_OF_PEERS_MAX),
             refusals_of_others: LogThrottle::new(REPORTS_OF_OTHERS_MAX),
             callers: LogThrottle::new(REPORTS_OF_OTHERS_MAX),
-            listener: LogThrottle::new(REPORTS_OF_LISTENER_MAX),
             closings: LogThrottle::new(REPORTS_OF_PEERS_MAX),
             readmissions: LogThrottle::new(REPORTS_OF_PEERS_MAX),
             processes: HashMap::new(),
@@ -240,16 +236,6 @@ impl Registry {
             warn!(%address, %reason, withheld, "refused a connection");
         } else {
             debug!(%address, %reason, "refused a connection");
-        }
-    }
-
-    /// Logs a listener error that no single connection causes. Throttled per cause.
-    pub(crate) fn log_listener_error(&self, cause: &'static str, reason: &dyn Display) {
-        let report = self.state().listener.may_log(cause);
-        if let Some(withheld) = report {
-            warn!(%reason, withheld, "listener error");
-        } else {
-            debug!(%reason, "listener error");
         }
     }
 

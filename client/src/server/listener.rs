@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use consensus_api::health::Findings;
 use consensus_api::{ClusterName, Error, GroupId, NodeId, Queryable, StateMachine};
+use credentials::internal::Admission;
 use credentials::{ByteStream, Incoming, Socket};
 use node::{AnyNode, Host, Node};
 use tokio::net::{TcpListener, ToSocketAddrs};
@@ -269,7 +270,7 @@ impl Shared {
             );
         }
         let shared = self.clone();
-        let serve = move |stream, is_admitted| shared.clone().serve(stream, is_admitted);
+        let serve = move |stream, admission| shared.clone().serve(stream, admission);
         accept(incoming, self.limits.config.connections_max, serve)
     }
 
@@ -327,12 +328,12 @@ impl Shared {
     }
 
     /// Runs the handshake, and then serves the connection until it ends.
-    async fn serve(self: Arc<Self>, stream: ByteStream, is_admitted: Arc<AtomicBool>) {
+    async fn serve(self: Arc<Self>, stream: ByteStream, admission: Admission) {
         let config = &self.limits.config;
         let take = |destination| {
             let service = self.service(destination)?;
             let permit = ClientPermit::take(&self.clients, config.connections_max).ok_or(FULL)?;
-            is_admitted.store(true, Relaxed);
+            admission.admit();
             Ok((service, permit))
         };
         let handshake = async {

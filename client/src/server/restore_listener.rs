@@ -6,13 +6,14 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{
     AtomicBool,
-    Ordering::{Acquire, Relaxed, Release},
+    Ordering::{Acquire, Release},
 };
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{ClusterName, Engine, Error, LogStorage, NodeId, StateMachine, StorageError};
+use credentials::internal::Admission;
 use credentials::{ByteStream, Incoming, Reader, Writer};
 use futures::future::{Either, select};
 use node::{BackupError, NewCluster, restore_backup};
@@ -132,11 +133,11 @@ impl RestoreListener {
         }
         let (upload_sender, uploads) = mpsc::channel(1);
         let (shared, upload_lock) = (Arc::new((cluster.clone(), access)), Arc::<Mutex<()>>::default());
-        let run_handshake = move |stream, is_admitted: Arc<AtomicBool>| {
+        let run_handshake = move |stream, admission: Admission| {
             let (shared, upload_lock, upload_sender) =
                 (shared.clone(), upload_lock.clone(), upload_sender.clone());
             async move {
-                if let Some(mut upload) = run_handshake(stream, &shared.0, &shared.1, &is_admitted).await {
+                if let Some(mut upload) = run_handshake(stream, &shared.0, &shared.1, &admission).await {
                     let lock =
                         with_heartbeats(upload_lock.lock_owned(), &mut upload.writer, upload.number).await;
                     let _ = upload_sender.send((upload, lock)).await;
@@ -231,7 +232,7 @@ async fn run_handshake(
     stream: ByteStream,
     cluster: &ClusterName,
     access: &ClientAccess,
-    is_admitted: &AtomicBool,
+    admission: &Admission,
 ) -> Option<Upload> {
     let handshake = async {
         let mut socket = access.secure(stream).await.ok()?;
@@ -253,7 +254,7 @@ async fn run_handshake(
             refused(access.denial(permission, Permission::Administer))
         }
         Call::Admin(AdminCall::Restore) => {
-            is_admitted.store(true, Relaxed);
+            admission.admit();
             return Some(upload);
         }
         Call::Admin(AdminCall::AwaitsBackup) => Ok(Bytes::from_static(&[1])),

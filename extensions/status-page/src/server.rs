@@ -1,14 +1,14 @@
 //! [`StatusPage`]: the HTTP server of a member's status page.
 
-use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::StateMachine;
+use credentials::ByteStream;
+use credentials::internal::{AcceptLoop, ConnectionLimit};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -16,9 +16,9 @@ use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use node::Node;
-use tokio::net::{TcpListener, TcpStream, ToSocketAddrs};
-use tokio::task::{AbortHandle, JoinHandle, JoinSet};
-use tokio::time::{sleep, timeout};
+use tokio::net::{TcpListener, ToSocketAddrs};
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
 
 use crate::config::StatusPageConfig;
 use crate::page_tls::Socket;
@@ -122,37 +122,18 @@ impl Drop for StatusPage {
     }
 }
 
-/// Backoff after a failed `accept`, for example because too many files are open.
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
-
+/// Accepts connections until the future is dropped, which closes all of them.
 async fn accept(listener: TcpListener, responder: Arc<impl Handler>) {
-    // Dropping the set closes every connection.
-    let mut connections = JoinSet::new();
-    let mut by_age: VecDeque<AbortHandle> = VecDeque::new();
-    loop {
-        tokio::select! {
-            accepted = listener.accept() => match accepted {
-                Ok((stream, _)) => {
-                    by_age.retain(|connection| !connection.is_finished());
-                    if by_age.len() >= responder.config().connections_max
-                        && let Some(oldest) = by_age.pop_front()
-                    {
-                        oldest.abort();
-                    }
-                    by_age.push_back(connections.spawn(serve(stream, responder.clone())));
-                }
-                Err(error) => {
-                    tracing::warn!("a client of the status page could not be accepted: {error}");
-                    sleep(ACCEPT_BACKOFF).await;
-                }
-            },
-            Some(_) = connections.join_next() => {}
-        }
-    }
+    // No connection is ever admitted: each serves a single request, so the oldest is most likely idle.
+    let limit = ConnectionLimit::Pending(responder.config().connections_max);
+    let mut port = AcceptLoop::new("the status page", listener.into(), limit);
+    port.run(move |stream, _| serve(stream, responder.clone())).await;
 }
 
 /// Serves a request. A client that sends or reads too slowly is disconnected.
-async fn serve(stream: TcpStream, responder: Arc<impl Handler>) {
+async fn serve(stream: ByteStream, responder: Arc<impl Handler>) {
+    // The page listens only on TCP, and `PageTls` needs the socket itself.
+    let Ok(stream) = stream.into_tcp() else { return };
     let (connection_max, bytes_max) =
         (responder.config().connection_max, responder.config().request_bytes_max);
     let (from, tls) = (stream.peer_addr().ok(), responder.config().tls.clone());

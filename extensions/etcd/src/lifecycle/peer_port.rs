@@ -1,12 +1,11 @@
 //! The peer port: separates roster queries from the connections of the transport, and responds to the queries.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
-use credentials::{ByteStream, Incoming, LogThrottle};
+use credentials::internal::{AcceptLoop, ConnectionLimit};
+use credentials::{ByteStream, Incoming};
 use quorate::{Node, NodeId};
 use quorate_etcd::{Server, State};
-use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
 use super::roster::{PREAMBLE, Response, Roster, RosterProtocol};
@@ -16,8 +15,6 @@ use crate::flags::Port;
 const PENDING_MAX: usize = 32;
 /// Timeout for the first byte of a connection.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of different errors of the listener that are logged in an hour.
-const ACCEPT_ERRORS_MAX: usize = 4;
 
 /// Spawns a task that sorts the connections of `port` by their first byte. Returns those of the transport, and the roster queries.
 pub(super) fn split(port: Incoming) -> (Incoming, Incoming) {
@@ -68,28 +65,11 @@ async fn read_roster(node: &Node<State>, server: &Server) -> Response {
     })
 }
 
-/// Runs `handle` in a task for each connection. At the limit, aborts the oldest task: a member finishes quickly, so the oldest connection
-/// is most likely idle.
-async fn for_each_connection<F>(mut connections: Incoming, handle: impl Fn(ByteStream) -> F)
+/// Runs `handle` in a task for each connection. Beyond [`PENDING_MAX`] tasks, aborts the oldest.
+async fn for_each_connection<F>(connections: Incoming, handle: impl Fn(ByteStream) -> F)
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    let (mut pending, mut errors) = (VecDeque::<AbortHandle>::new(), LogThrottle::new(ACCEPT_ERRORS_MAX));
-    while !connections.has_ended() {
-        match connections.accept().await {
-            Ok(stream) => {
-                pending.retain(|task| !task.is_finished());
-                if pending.len() >= PENDING_MAX {
-                    pending.pop_front().iter().for_each(AbortHandle::abort);
-                }
-                pending.push_back(tokio::spawn(handle(stream)).abort_handle());
-                // Let the task run, so that a burst of connections does not abort those that are ready.
-                tokio::task::yield_now().await;
-            }
-            Err(error) if errors.may_log(error.to_string()).is_some() => {
-                tracing::warn!("a connection to the peer port could not be accepted: {error}");
-            }
-            Err(_) => {}
-        }
-    }
+    let mut port = AcceptLoop::new("the peer port", connections, ConnectionLimit::Pending(PENDING_MAX));
+    port.run(move |stream, _| handle(stream)).await;
 }

@@ -22,6 +22,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus_api::OptionError;
 use credentials::ByteStream;
+use credentials::internal::{AcceptLoop, ConnectionLimit};
 use futures::TryFutureExt;
 use http_body_util::Full;
 use hyper::body::Incoming;
@@ -33,7 +34,6 @@ use hyper_util::server::conn::auto::Builder;
 use quorate::Node;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpListener;
-use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tonic::body::Body;
 use tonic::codegen::Service;
@@ -165,30 +165,34 @@ impl Server {
     /// Accepts clients like [`accept_for`](Self::accept_for), from any source of connections, such as a Unix socket.
     pub async fn accept_from(
         &self,
-        mut incoming: quorate::transport::Incoming,
+        incoming: quorate::transport::Incoming,
         protocols: Protocols,
         tls: Option<Tls>,
     ) {
-        let connections_max = self.member.config().connections_max;
-        let mut stopped = pin!(stopped(self.member.availability()));
-        let mut clients = JoinSet::new();
         let _certificates = tls
             .clone()
             .map(|tls| self.member.node().add_health_check(move |findings| tls.check_health(findings)));
-        let mut reloads = interval(TLS_RELOAD_INTERVAL);
-        reloads.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
-            tokio::select! {
-                () = &mut stopped => break,
-                accepted = incoming.accept(), if clients.len() < connections_max => match accepted {
-                    Ok(stream) => { clients.spawn(handle_connection(stream, self.clone(), protocols, tls.clone())); }
-                    Err(error) => tracing::warn!("a client could not be accepted: {error}"),
-                },
-                Some(_) = clients.join_next() => {}
-                _ = reloads.tick(), if tls.is_some() => tls.iter().for_each(Tls::reload),
-            }
+        let limit = ConnectionLimit::Total(self.member.config().connections_max);
+        let mut port = AcceptLoop::new("the client port", incoming, limit);
+        let serve = |stream, _| handle_connection(stream, self.clone(), protocols, tls.clone());
+        tokio::select! {
+            () = stopped(self.member.availability()) => {}
+            () = port.run(serve) => {}
+            () = reload_periodically(tls.as_ref()) => {}
         }
-        while clients.join_next().await.is_some() {}
+        // Each connection ends by itself, once it has sent its pending responses.
+        port.drain().await;
+    }
+}
+
+/// Periodically reloads the certificates of a port, if it has any. Never returns.
+async fn reload_periodically(tls: Option<&Tls>) {
+    let Some(tls) = tls else { return std::future::pending().await };
+    let mut reloads = interval(TLS_RELOAD_INTERVAL);
+    reloads.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        reloads.tick().await;
+        tls.reload();
     }
 }
 

@@ -275,7 +275,7 @@ mod tests {
     async fn unauthenticated_client_buffers_few_replies() {
         let [node] = local::cluster(Store::default).expect("the start succeeds");
         let server = Arc::new(Server::new(node, Limits::default(), Passwords::default(), 0));
-        let session = Session::new(1, None, None);
+        let session = Session::new(1, None, None, credentials::internal::Admission::default());
         let mut connection = Connection::new(empty(), sink(), session, &server);
         connection.input.extend_from_slice(&b"PING\r\n".repeat(100_000));
         connection.advance(&mut Context::from_waker(std::task::Waker::noop()));

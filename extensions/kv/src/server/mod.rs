@@ -10,7 +10,6 @@ pub(crate) mod passwords;
 mod pipeline;
 pub(crate) mod query;
 pub(crate) mod session;
-mod unauthenticated;
 
 use std::future::pending;
 use std::net::SocketAddr;
@@ -19,7 +18,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 
-use credentials::RefusalLog;
+use credentials::internal::{Admission, ConnectionTasks, PortListener};
+use credentials::{ByteStream, RefusalLog};
 use quorate::Node;
 use quorate::client::enable_keepalive;
 use tokio::io::AsyncWriteExt;
@@ -36,11 +36,14 @@ use crate::server::connection::{CloseReason, Connection, close};
 use crate::server::handshake::throttled;
 use crate::server::passwords::Passwords;
 use crate::server::session::Session;
-use crate::server::unauthenticated::UnauthenticatedConnections;
 use crate::state::store::Store;
 
-/// Backoff after a failed `accept`, such as when the process has no file descriptors left.
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+/// The names of the ports in log lines.
+const PLAIN_PORT: &str = "the port for Redis clients";
+const TLS_PORT: &str = "the TLS port for Redis clients";
+
+/// Timeout for the TLS handshake and the password together.
+const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum number of rejected clients that are being sent an error at a time. Further connections are closed without an error.
 const REJECTING_MAX: usize = 64;
@@ -56,7 +59,6 @@ pub(crate) struct Server {
     pub port: u16,
     pub since: Instant,
     pub backlog: Arc<Backlog>,
-    pub unauthenticated: UnauthenticatedConnections,
     handshakes: sync::Mutex<()>,
     pub connections_received: AtomicU64,
     /// Number of commands received since the start.
@@ -93,14 +95,13 @@ impl Server {
             port,
             since: Instant::now(),
             backlog: Arc::new(Backlog::new(limits.answers_bytes_max)),
-            unauthenticated: UnauthenticatedConnections::default(),
             handshakes: sync::Mutex::default(),
             connections_received: AtomicU64::new(0),
             commands: AtomicU64::new(0),
             denied: AtomicU64::new(0),
             disconnect_log: LogThrottle::default(),
             denied_log: LogThrottle::default(),
-            tls_refusals: RefusalLog::new("the TLS port for Redis clients"),
+            tls_refusals: RefusalLog::new(TLS_PORT),
         }
     }
 
@@ -127,9 +128,11 @@ impl Server {
     }
 }
 
-/// Serves clients until `stopping` completes. Open connections stay open until the returned set is dropped.
+/// Serves clients until `stopping` completes. Open connections stay open until the returned tasks are
+/// dropped.
 ///
-/// `encrypted` is the listener for TLS clients.
+/// `encrypted` is the listener for TLS clients. Both listeners share one limit, and a client beyond
+/// it gets an error, so this function combines the parts of the library's `AcceptLoop` itself.
 pub(crate) async fn serve(
     listener: TcpListener,
     encrypted: Option<(TcpListener, ListenerTls)>,
@@ -137,56 +140,42 @@ pub(crate) async fn serve(
     limits: Limits,
     passwords: Passwords,
     stopping: impl Future<Output = ()>,
-) -> io::Result<JoinSet<()>> {
+) -> io::Result<ConnectionTasks<()>> {
     let server = Arc::new(Server::new(node, limits, passwords, listener.local_addr()?.port()));
-    let (mut clients, mut rejecting) = (JoinSet::new(), JoinSet::new());
+    let mut plain = PortListener::new(PLAIN_PORT, listener.into());
+    let mut encrypted = encrypted.map(|(listener, tls)| (PortListener::new(TLS_PORT, listener.into()), tls));
+    let mut clients = ConnectionTasks::new(PLAIN_PORT);
+    let mut rejecting = JoinSet::new();
     let mut stopping = std::pin::pin!(stopping);
     loop {
-        let (accepted, tls) = tokio::select! {
+        let (stream, tls) = tokio::select! {
             () = &mut stopping => return Ok(clients),
-            accepted = listener.accept() => (accepted, None),
-            (accepted, tls) = accept(encrypted.as_ref()) => (accepted, Some(tls)),
-            Some(_) = clients.join_next() => continue,
+            stream = plain.accept() => (stream, None),
+            (stream, tls) = accept_encrypted(encrypted.as_mut()) => (stream, Some(tls)),
+            _ = clients.join_next() => continue,
             Some(_) = rejecting.join_next() => continue,
-            overdue = server.unauthenticated.abort_timed_out() => {
-                server.log_disconnect(Some(overdue), &CloseReason::Unauthenticated);
-                continue;
-            }
         };
-        if accepted.is_ok()
-            && clients.len() >= limits.connections_max
-            && let Some(oldest) = server.unauthenticated.abort_oldest()
-        {
-            server.log_disconnect(Some(oldest), &CloseReason::Evicted);
-            clients.join_next().await; // completes at the latest when the aborted task ends
-        }
-        match accepted {
-            Ok((stream, _)) if clients.len() >= limits.connections_max => {
+        if clients.count() >= limits.connections_max {
+            let Some(evicted) = clients.evict_oldest() else {
                 if tls.is_none() && rejecting.len() < REJECTING_MAX {
                     rejecting.spawn(reject(stream));
                 }
-            }
-            Ok((stream, address)) => {
-                let id = server.connections_received.fetch_add(1, Relaxed) + 1;
-                let is_unauthenticated = tls.is_some() || server.passwords.are_required();
-                // The task runs on this thread, so it cannot start before it is registered below.
-                let task = clients.spawn(serve_client(server.clone(), stream, tls, id));
-                if is_unauthenticated {
-                    server.unauthenticated.add(id, address, task);
-                }
-            }
-            Err(error) => {
-                console::warn(format_args!("cannot accept a client: {error}"));
-                sleep(ACCEPT_BACKOFF).await;
-            }
+                continue;
+            };
+            server.log_disconnect(evicted.remote_addr, &CloseReason::Evicted);
+            clients.join_next().await; // completes at the latest when the evicted task ends
         }
+        clients.spawn(stream, |stream, admission| {
+            if tls.is_none() && !server.passwords.are_required() {
+                admission.admit();
+            }
+            serve_client(server.clone(), stream, tls, admission)
+        });
     }
 }
 
 /// Accepts a connection on the TLS listener. Never completes if there is no such listener.
-async fn accept(
-    encrypted: Option<&(TcpListener, ListenerTls)>,
-) -> (io::Result<(TcpStream, SocketAddr)>, ListenerTls) {
+async fn accept_encrypted(encrypted: Option<&mut (PortListener, ListenerTls)>) -> (ByteStream, ListenerTls) {
     match encrypted {
         Some((listener, tls)) => (listener.accept().await, tls.clone()),
         None => pending().await,
@@ -194,23 +183,42 @@ async fn accept(
 }
 
 /// Serves a client. A socket error ends only this connection.
-async fn serve_client(server: Arc<Server>, stream: TcpStream, tls: Option<ListenerTls>, id: u64) {
-    let client = stream.peer_addr().ok();
-    // If the connection is broken already, the first read reports the error.
-    let _ = stream.set_nodelay(true);
+async fn serve_client(
+    server: Arc<Server>,
+    stream: ByteStream,
+    tls: Option<ListenerTls>,
+    admission: Admission,
+) {
+    let client = stream.remote_addr();
+    // Both listeners are TCP listeners, and the TLS handshake needs the socket itself.
+    let Ok(stream) = stream.into_tcp() else { return };
     enable_keepalive(&stream);
-    let session = Session::new(id, client, server.passwords.anonymous_permission());
-    let ended = match tls {
-        None => {
-            let (from, to) = stream.into_split();
-            Connection::new(from, to, session, &server).run().await
+    let id = server.connections_received.fetch_add(1, Relaxed) + 1;
+    let session = Session::new(id, client, server.passwords.anonymous_permission(), admission.clone());
+    let connection = std::pin::pin!(async {
+        match tls {
+            None => {
+                let (from, to) = stream.into_split();
+                Connection::new(from, to, session, &server).run().await
+            }
+            Some(tls) => Box::pin(serve_tls_client(&server, stream, tls, session)).await,
         }
-        Some(tls) => Box::pin(serve_tls_client(&server, stream, tls, session)).await,
+    });
+    let ended = tokio::select! {
+        ended = connection => ended,
+        () = authentication_timed_out(&admission) => Err(CloseReason::Unauthenticated),
     };
-    server.unauthenticated.remove(id);
     match ended {
         Ok(()) | Err(CloseReason::Io(_)) => {}
         Err(reason) => server.log_disconnect(client, &reason),
+    }
+}
+
+/// Completes if the client is still not admitted after [`AUTHENTICATION_TIMEOUT`].
+async fn authentication_timed_out(admission: &Admission) {
+    sleep(AUTHENTICATION_TIMEOUT).await;
+    if !admission.is_pending() {
+        pending::<()>().await;
     }
 }
 
@@ -225,15 +233,15 @@ async fn serve_tls_client(
     let accepted = throttled(&server.handshakes, tls.accept(stream)).await;
     let (stream, _) = accepted.inspect_err(|error| server.tls_refusals.record_tls(client, error))?;
     if session.permission.is_some() {
-        server.unauthenticated.remove(session.id);
+        session.admission.admit();
     }
     let (from, to) = tokio::io::split(stream);
     Connection::new(from, to, session, server).run().await
 }
 
 /// Sends the error for too many clients, and closes the connection.
-async fn reject(stream: TcpStream) {
-    let (from, mut to) = stream.into_split();
+async fn reject(stream: ByteStream) {
+    let (from, mut to) = tokio::io::split(stream);
     if to.write_all(b"-ERR max number of clients reached\r\n").await.is_ok() {
         let _ = close(from, to).await;
     }

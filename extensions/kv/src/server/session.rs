@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use credentials::internal::Admission;
 use quorate::client::Permission;
 
 use crate::protocol::help;
@@ -28,6 +29,8 @@ pub(crate) struct Session {
     address: Option<SocketAddr>,
     /// The client's permission. `None` until the client has sent the required password.
     pub permission: Option<Permission>,
+    /// Exempts the connection from eviction and from the timeout, once the client has authenticated.
+    pub admission: Admission,
     name: Bytes,
     pub protocol: Protocol,
     /// The read level of the client's queries.
@@ -37,11 +40,17 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    pub(crate) fn new(id: u64, address: Option<SocketAddr>, permission: Option<Permission>) -> Self {
+    pub(crate) fn new(
+        id: u64,
+        address: Option<SocketAddr>,
+        permission: Option<Permission>,
+        admission: Admission,
+    ) -> Self {
         Self {
             id,
             address,
             permission,
+            admission,
             name: Bytes::new(),
             protocol: Protocol::default(),
             level: Level::default(),
@@ -109,7 +118,7 @@ impl Session {
             return Some(WRONG_PASSWORD);
         }
         self.permission = permission;
-        server.unauthenticated.remove(self.id);
+        self.admission.admit();
         None
     }
 
