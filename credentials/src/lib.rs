@@ -37,6 +37,7 @@ mod incoming;
 #[doc(hidden)]
 pub mod internal;
 mod log_throttle;
+mod password_list;
 #[cfg(feature = "tls")]
 pub mod pem;
 mod port_listener;
@@ -46,6 +47,7 @@ mod reload_failures;
 mod resolver;
 pub mod saved;
 mod secret;
+mod secret_file;
 pub mod secret_list;
 mod socket;
 #[cfg(feature = "tls")]

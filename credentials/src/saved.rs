@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 /// The byte order mark that editors on Windows put before UTF-8.
-pub(crate) const UTF_8_BOM: &[u8] = &[0xef, 0xbb, 0xbf];
+const UTF_8_BOM: &[u8] = &[0xef, 0xbb, 0xbf];
 
 /// Decodes the contents of a file as UTF-8 or UTF-16, without the byte order mark. Returns `None` for binary data.
 pub fn text(bytes: &[u8]) -> Option<Cow<'_, str>> {
@@ -13,11 +13,13 @@ pub fn text(bytes: &[u8]) -> Option<Cow<'_, str>> {
         // Without a byte order mark, UTF-16 is recognised only for ASCII text, in which every other byte is zero.
         ([1..=0xff, 0, ..], little, _) => utf_16(bytes, little).filter(|text| text.is_ascii()),
         ([0, 1..=0xff, ..], _, big) => utf_16(bytes, big).filter(|text| text.is_ascii()),
-        _ => {
-            let bare = bytes.strip_prefix(UTF_8_BOM).unwrap_or(bytes);
-            std::str::from_utf8(bare).ok().map(Cow::Borrowed)
-        }
+        _ => std::str::from_utf8(without_bom(bytes)).ok().map(Cow::Borrowed),
     }
+}
+
+/// Returns `bytes` without a leading byte order mark of UTF-8.
+pub(crate) fn without_bom(bytes: &[u8]) -> &[u8] {
+    bytes.strip_prefix(UTF_8_BOM).unwrap_or(bytes)
 }
 
 fn utf_16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<Cow<'static, str>> {

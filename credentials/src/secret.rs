@@ -8,8 +8,7 @@ use consensus_api::TransportError;
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
 
-use crate::printable::printable;
-use crate::{saved, secret_list};
+use crate::secret_file::{SecretFile, Secrets, printable_path};
 
 /// Minimum length of a secret. A shorter secret could be brute-forced from a recorded handshake.
 const SECRET_BYTES_MIN: usize = 16;
@@ -183,36 +182,25 @@ impl Keys {
 
     /// Reads a file. Also returns a warning if the file looks like a mistyped list.
     fn read(path: &Path) -> Result<(Self, Option<String>), TransportError> {
-        let name = printable(&path.to_string_lossy());
-        let bytes = std::fs::read(path).map_err(|error| {
-            TransportError(format!(
-                "cannot read the shared secret from {name}: {error}; correct its path or its rights"
-            ))
-        })?;
+        let name = printable_path(path);
+        let file =
+            SecretFile::read(path, "the shared secret").map_err(|error| TransportError(error.to_string()))?;
         let (keys, mistake) =
-            Self::parse(&bytes).map_err(|error| TransportError(format!("{name}: {error}")))?;
+            Self::parse(&file).map_err(|error| TransportError(format!("{name}: {error}")))?;
         Ok((keys, mistake.map(|mistake| format!("{name}: {mistake}"))))
     }
 
-    fn parse(bytes: &[u8]) -> Result<(Self, Option<&'static str>), TransportError> {
-        let parse_list = |content: &[u8]| {
-            let (current, mut further) = secret_list::split(content);
-            for secret in &mut further {
-                // A secret that was copied from a file of its own may have that file's byte order mark.
-                let trimmed = secret.trim_ascii();
-                *secret = trimmed.strip_prefix(saved::UTF_8_BOM).unwrap_or(trimmed).trim_ascii();
-            }
-            Ok((Self::new(current.trim_ascii(), &further)?, secret_list::suspected_mistake(current)))
-        };
-        // A binary file is a valid secret too.
-        let (keys, mistake) = match saved::text(bytes) {
-            Some(text) if secret_list::split(text.as_bytes()).1.is_empty() => {
-                parse_list(text.as_bytes()).or_else(|_: TransportError| parse_list(bytes))?
-            }
-            Some(list) => parse_list(list.as_bytes())?,
-            None => parse_list(bytes)?,
-        };
-        let legacy = Key::new(bytes.trim_ascii()).ok().filter(|legacy| *legacy != keys.current);
+    /// Returns the keys of a file, and its [suspected mistake](Secrets::mistake).
+    fn parse(file: &SecretFile) -> Result<(Self, Option<&'static str>), TransportError> {
+        let mut secrets = file.secrets();
+        // A binary secret may happen to decode as text that is too short.
+        if secrets.further.is_empty() && Key::new(&secrets.current).is_err() {
+            secrets = file.binary_secrets();
+        }
+        let Secrets { current, further, mistake } = secrets;
+        let further: Vec<&[u8]> = further.iter().map(Vec::as_slice).collect();
+        let keys = Self::new(&current, &further)?;
+        let legacy = Key::new(file.bytes.trim_ascii()).ok().filter(|legacy| *legacy != keys.current);
         Ok((Self { legacy, ..keys }, mistake))
     }
 
@@ -357,6 +345,10 @@ mod tests {
         assert_eq!(shown, "Secret(..) Key(..)");
     }
 
+    fn keys_of(content: &[u8]) -> Keys {
+        Keys::parse(&SecretFile { bytes: content.to_vec() }).unwrap().0
+    }
+
     fn accepts(called: &Secret, caller: &[u8]) -> bool {
         called.verify(&Key::new(caller).unwrap().proof(Side::Caller, b"a", b"b"), b"a", b"b").is_some()
     }
@@ -390,7 +382,7 @@ mod tests {
     #[test]
     fn secret_of_several_lines_stays_single_and_can_be_rotated() {
         let lines = "0123456789abcdef\nfedcba9876543210";
-        let parsed = |content: &[u8]| Secret::with_keys(None, Keys::parse(content).unwrap().0);
+        let parsed = |content: &[u8]| Secret::with_keys(None, keys_of(content));
         let single = parsed(lines.as_bytes());
         assert!(accepts(&single, lines.as_bytes()) && !accepts(&single, b"0123456789abcdef"));
         for saved in encodings(&format!("the newest secret\r\naccept: {lines}\r\n")) {
@@ -403,14 +395,10 @@ mod tests {
     fn secret_file_in_any_encoding_gives_same_key() {
         let expected = Key::new(b"0123456789abcdef").unwrap();
         for saved in encodings("0123456789abcdef\r\n") {
-            assert_eq!(Keys::parse(&saved).unwrap().0.current, expected, "{saved:?}");
+            assert_eq!(keys_of(&saved).current, expected, "{saved:?}");
         }
         let random = [0xff; 32];
-        assert_eq!(
-            Keys::parse(&random).unwrap().0.current,
-            Key::new(&random).unwrap(),
-            "a binary secret is valid"
-        );
+        assert_eq!(keys_of(&random).current, Key::new(&random).unwrap(), "a binary secret is valid");
         let file = std::env::temp_dir().join(format!("quorate-secret-{}", std::process::id()));
         std::fs::write(&file, "0123456789abcdef\n").unwrap();
         let from_file = Secret::from_file(&file).unwrap();

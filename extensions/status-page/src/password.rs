@@ -1,19 +1,16 @@
 //! [`PagePassword`], and HTTP authentication for the status page.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
-use std::{fmt, fs, io};
+use std::{fmt, io};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use credentials::secret_list;
-use hmac::digest::CtOutput;
-use hmac::{Hmac, KeyInit, Mac};
+use credentials::internal::{PasswordFile, PasswordFormat, PasswordList};
 use hyper::Request;
 use hyper::header::AUTHORIZATION;
-use sha2::Sha256;
 
 /// The password of a status page.
 ///
@@ -25,39 +22,33 @@ use sha2::Sha256;
 #[derive(Clone)]
 pub struct PagePassword {
     is_right: Arc<IsRight>,
-    file: Option<Arc<PasswordFile>>,
+    /// The passwords behind `is_right`, if they came from a file.
+    from_file: Option<PasswordList>,
 }
 
 type IsRight = dyn Fn(&[u8]) -> bool + Send + Sync;
-/// The digest of a password. Digests are compared in constant time.
-type Digest = CtOutput<Hmac<Sha256>>;
-
-/// A password file, and the passwords that it held when it was last read.
-struct PasswordFile {
-    path: PathBuf,
-    accepted: Mutex<Vec<Digest>>,
-}
 
 impl PagePassword {
     /// Creates a password, of which only a digest is kept. An empty password rejects every client.
     pub fn new(password: impl AsRef<[u8]>) -> Self {
-        let expected = digest(password.as_ref());
-        Self::verified_by(move |given| digest(given) == expected)
+        let passwords = PasswordList::new(password.as_ref());
+        Self::verified_by(move |given| passwords.matches(given))
     }
 
-    /// Reads the password from a file, and trims the surrounding white space. Each further line that begins with `accept:` adds a password,
-    /// so that the password can be rotated. Clones share the passwords: keep a clone to [`reload`](Self::reload) them.
+    /// Reads the password from a file. Surrounding white space and the file's text encoding do not
+    /// matter. Each further line that begins with `accept:` adds a password, so that the password can
+    /// be rotated. Any other line, such as a comment, is part of the password, and causes a warning.
+    ///
+    /// Clones share the passwords: keep a clone to [`reload`](Self::reload) them.
     ///
     /// # Errors
     /// The system's error, with the path; or [`InvalidData`](io::ErrorKind::InvalidData) if the file holds no password.
     pub fn from_file(path: impl AsRef<Path>) -> io::Result<Self> {
         let path = path.as_ref().to_owned();
-        let file = Arc::new(PasswordFile { accepted: Mutex::new(read(&path)?), path });
-        let shared = Arc::clone(&file);
-        let is_right = move |given: &[u8]| {
-            shared.accepted.lock().unwrap_or_else(PoisonError::into_inner).contains(&digest(given))
-        };
-        Ok(Self { file: Some(file), ..Self::verified_by(is_right) })
+        let file = PasswordFile { path, subject: "the page's password", format: PasswordFormat::Bytes };
+        let passwords = PasswordList::from_file(file)?;
+        let from_file = Some(passwords.clone());
+        Ok(Self { is_right: Arc::new(move |given: &[u8]| passwords.matches(given)), from_file })
     }
 
     /// Reads the file again. The next request needs one of the new passwords.
@@ -66,40 +57,21 @@ impl PagePassword {
     /// The errors of [`from_file`](Self::from_file); or [`Unsupported`](io::ErrorKind::Unsupported) if the password did not come from a file.
     /// Nothing changes then.
     pub fn reload(&self) -> io::Result<()> {
-        let Some(file) = &self.file else {
+        let Some(passwords) = &self.from_file else {
             let problem = "the page's password did not come from a file, so it cannot be reloaded";
             return Err(io::Error::new(io::ErrorKind::Unsupported, problem));
         };
-        *file.accepted.lock().unwrap_or_else(PoisonError::into_inner) = read(&file.path)?;
-        Ok(())
+        passwords.reload()
     }
 
     /// Accepts every password for which `is_right` returns true, for a service with its own passwords. `is_right` should take constant time.
     pub fn verified_by(is_right: impl Fn(&[u8]) -> bool + Send + Sync + 'static) -> Self {
-        Self { is_right: Arc::new(is_right), file: None }
+        Self { is_right: Arc::new(is_right), from_file: None }
     }
 
     fn matches(&self, given: &[u8]) -> bool {
         !given.is_empty() && (self.is_right)(given)
     }
-}
-
-fn digest(password: &[u8]) -> Digest {
-    Hmac::<Sha256>::new(&[0; 64].into()).chain_update(password).finalize()
-}
-
-/// Returns the digests of all passwords in a file.
-fn read(path: &Path) -> io::Result<Vec<Digest>> {
-    let refused = |kind, problem: &dyn fmt::Display| {
-        io::Error::new(kind, format!("cannot read the page's password from {}: {problem}", path.display()))
-    };
-    let content = fs::read(path).map_err(|error| refused(error.kind(), &error))?;
-    let (current, further) = secret_list::split(&content);
-    let digests = [current].into_iter().chain(further).map(|password| match password.trim_ascii() {
-        [] => Err(refused(io::ErrorKind::InvalidData, &"it is empty")),
-        password => Ok(digest(password)),
-    });
-    digests.collect()
 }
 
 impl fmt::Debug for PagePassword {
@@ -181,6 +153,8 @@ fn from_base64(text: &[u8]) -> Option<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use proptest::collection::vec;
     use proptest::prelude::*;
 
@@ -255,6 +229,25 @@ mod tests {
             assert_eq!(password.clone().reload().is_ok(), is_valid);
             assert_eq!([b"old", b"new"].map(|given| password.matches(given)), accepted, "{content}");
         }
+    }
+
+    #[test]
+    fn file_with_byte_order_mark_or_in_utf_16_admits_password() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let utf_16: Vec<u8> = "\u{feff}sesame\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for content in ["\u{feff}sesame\n".as_bytes(), &utf_16] {
+            fs::write(&file, content).unwrap();
+            assert!(PagePassword::from_file(&file).unwrap().matches(b"sesame"), "{content:?}");
+        }
+    }
+
+    /// `openssl rand -base64 96` writes several lines, and Basic authentication can carry them.
+    #[test]
+    fn file_with_several_lines_is_single_password() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, "open\nsesame\n").unwrap();
+        let password = PagePassword::from_file(&file).unwrap();
+        assert!(password.matches(b"open\nsesame") && !password.matches(b"open"));
     }
 
     #[test]
