@@ -54,6 +54,8 @@ mod driver;
 mod fixtures;
 mod handle;
 mod host;
+#[doc(hidden)]
+pub mod internal;
 mod local_network;
 mod lock;
 pub mod low_level;

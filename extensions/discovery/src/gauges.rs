@@ -1,7 +1,8 @@
 //! Metrics about the machines that gossip reports.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
+
+use node::internal::Exposition;
 
 use crate::machine::Machine;
 
@@ -45,15 +46,14 @@ fn gauges(machines: &[Machine]) -> [Gauge; 2] {
 
 /// Renders the gauges in Prometheus' text format.
 pub(crate) fn render(cluster: &str, machines: &[Machine]) -> String {
-    let cluster = cluster.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-    let mut text = String::new();
+    let mut page = Exposition::with_labels(&[("cluster", cluster)]);
     for Gauge { name, help, label, samples } in gauges(machines) {
-        let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} gauge");
+        let mut family = page.family(name, "gauge", help);
         for (label_value, value) in samples {
-            let _ = writeln!(text, "{name}{{cluster=\"{cluster}\",{label}=\"{label_value}\"}} {value}");
+            family.sample(&[(label, &label_value)], value);
         }
     }
-    text
+    page.into_text()
 }
 
 /// Records the gauges with the service's `metrics` recorder.

@@ -1,9 +1,10 @@
 //! Renders `/metrics`: the output of the service's own exporter, and the node's metrics.
 
 use std::collections::BTreeSet;
-use std::fmt::{Display, Write};
+use std::fmt::Display;
 
-use consensus_api::{ConnectionState, Role};
+use consensus_api::{ConnectionState, NodeId, Role};
+use node::internal::{Exposition, Family};
 use node::{Health, MetricFamily, Status};
 
 use crate::config::{MetricsText, StatusPageConfig};
@@ -20,27 +21,24 @@ pub(crate) fn render<'a>(
     config: &StatusPageConfig,
 ) -> String {
     let exported = config.metrics.as_ref().map(MetricsText::render).unwrap_or_default();
-    let mut page =
-        Exposition::new(&exported, format!("cluster=\"{}\",node=\"{}\"", escaped(cluster), status.node));
+    let mut page = Page::new(&exported, &[("cluster", cluster), ("node", &status.node.to_string())]);
     append_status(&mut page, status);
     for gauge in health.gauges() {
-        let samples = gauge.samples.iter().map(|(labels, value)| ("", joined(labels), value));
-        page.append(gauge.name, "gauge", gauge.help, samples);
+        page.gauge(gauge.name, gauge.help, &gauge.samples);
     }
     for gauge in partition_gauges {
-        let samples = gauge.samples.iter().map(|(labels, value)| ("", joined(labels), value));
-        page.append(gauge.name, "gauge", gauge.help, samples);
+        page.gauge(gauge.name, gauge.help, &gauge.samples);
     }
-    for family in families {
-        let samples =
-            family.samples.iter().map(|sample| (sample.suffix, joined(&sample.labels), sample.value));
-        page.append(family.name, family.kind, family.help, samples);
+    for metric in families.iter().filter(|metric| !metric.samples.is_empty()) {
+        if let Some(mut family) = page.family(metric.name, metric.kind, metric.help) {
+            family.samples(&[], &metric.samples);
+        }
     }
-    page.text
+    page.into_text()
 }
 
 /// Appends the gauges that the status contains. A node that has stopped still has them.
-fn append_status(page: &mut Exposition<'_>, status: &Status) {
+fn append_status(page: &mut Page<'_>, status: &Status) {
     let is_leader = u64::from(status.role == Role::Leader);
     let gauges = [
         ("quorate_is_leader", "1 while this node leads, else 0.", is_leader),
@@ -53,75 +51,71 @@ fn append_status(page: &mut Exposition<'_>, status: &Status) {
         ("quorate_stopped", "1 once this node has stopped, else 0.", u64::from(status.stopped.is_some())),
     ];
     for (name, help, value) in gauges {
-        page.append(name, "gauge", help, [("", String::new(), value)]);
+        page.gauge(name, help, &[(Vec::new(), value)]);
     }
-    let of_peer = |peer, value: u64| ("", joined(&[("peer", peer)]), value);
-    let connected =
-        status.connections.iter().map(|it| of_peer(it.peer, (it.reach == ConnectionState::Open).into()));
-    page.append(
-        "quorate_peer_connected",
-        "gauge",
-        "1 while frames to this peer get through, else 0.",
-        connected,
-    );
-    let matched = status.peers.iter().map(|peer| of_peer(peer.peer, peer.matched.0));
-    page.append(
-        "quorate_peer_matched_index",
-        "gauge",
-        "The peer holds the leader's log up to here.",
-        matched,
-    );
+    let connected: Vec<_> =
+        status.connections.iter().map(|it| (it.peer, u64::from(it.reach == ConnectionState::Open))).collect();
+    page.peer_gauge("quorate_peer_connected", "1 while frames to this peer get through, else 0.", &connected);
+    let matched: Vec<_> = status.peers.iter().map(|peer| (peer.peer, peer.matched.0)).collect();
+    page.peer_gauge("quorate_peer_matched_index", "The peer holds the leader's log up to here.", &matched);
 }
 
-/// A page in Prometheus' text format.
-struct Exposition<'a> {
-    text: String,
-    /// The names in the exporter's output.
-    exported: BTreeSet<&'a str>,
-    /// The labels that every sample has.
-    labels: String,
+/// The output of the service's exporter, followed by those of the node's metrics that it lacks. A
+/// metric without samples is omitted.
+struct Page<'a> {
+    exported: &'a str,
+    /// The names in `exported`.
+    exported_names: BTreeSet<&'a str>,
+    own: Exposition,
 }
 
-impl<'a> Exposition<'a> {
-    fn new(exported: &'a str, labels: String) -> Self {
+impl<'a> Page<'a> {
+    /// Creates a page on which each of the node's samples has `labels`.
+    fn new(exported: &'a str, labels: &[(&str, &str)]) -> Self {
         // Samples count, too: an exporter may omit `# TYPE`, or name a counter there without `_total`.
         let lines = exported.lines().map(|line| line.strip_prefix("# TYPE ").unwrap_or(line));
-        let names = lines.filter_map(|line| line.split([' ', '{']).next()).collect();
-        let mut text = exported.to_owned();
+        let exported_names = lines.filter_map(|line| line.split([' ', '{']).next()).collect();
+        Self { exported, exported_names, own: Exposition::with_labels(labels) }
+    }
+
+    /// Begins a metric. Returns `None` if the exporter has it.
+    fn family<'b>(&'b mut self, name: &'b str, kind: &str, help: &str) -> Option<Family<'b>> {
+        let histogram_count = format!("{name}_count");
+        if self.exported_names.contains(name) || self.exported_names.contains(histogram_count.as_str()) {
+            return None;
+        }
+        Some(self.own.family(name, kind, help))
+    }
+
+    /// Appends a gauge. Each sample consists of its further labels and its value.
+    fn gauge(&mut self, name: &str, help: &str, samples: &[(Vec<(&str, &str)>, impl Display)]) {
+        if !samples.is_empty()
+            && let Some(mut family) = self.family(name, "gauge", help)
+        {
+            for (labels, value) in samples {
+                family.sample(labels, value);
+            }
+        }
+    }
+
+    /// Appends a gauge with the label `peer`.
+    fn peer_gauge(&mut self, name: &str, help: &str, samples: &[(NodeId, u64)]) {
+        if !samples.is_empty()
+            && let Some(mut family) = self.family(name, "gauge", help)
+        {
+            for (peer, value) in samples {
+                family.sample(&[("peer", &peer.to_string())], value);
+            }
+        }
+    }
+
+    fn into_text(self) -> String {
+        let mut text = self.exported.to_owned();
         if !text.is_empty() && !text.ends_with('\n') {
             text.push('\n');
         }
-        Self { text, exported: names, labels }
+        text + &self.own.into_text()
     }
-
-    /// Appends a metric, unless the exporter has it. Each sample is the suffix of the name, the [`joined`] further labels, and the value.
-    fn append(
-        &mut self,
-        name: &str,
-        kind: &str,
-        help: &str,
-        samples: impl IntoIterator<Item = (&'static str, String, impl Display)>,
-    ) {
-        if self.exported.contains(name) || self.exported.contains(format!("{name}_count").as_str()) {
-            return;
-        }
-        for (position, (suffix, further, value)) in samples.into_iter().enumerate() {
-            if position == 0 {
-                let _ = writeln!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}");
-            }
-            let _ = writeln!(self.text, "{name}{suffix}{{{}{further}}} {value}", self.labels);
-        }
-    }
-}
-
-/// Formats labels whose values need no escaping. A comma precedes each label.
-fn joined(labels: &[(&str, impl Display)]) -> String {
-    labels.iter().fold(String::new(), |all, (name, value)| format!("{all},{name}=\"{value}\""))
-}
-
-/// Escapes a label value for Prometheus' text format.
-pub(crate) fn escaped(value: &str) -> String {
-    value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }
 
 #[cfg(test)]
@@ -138,9 +132,10 @@ mod tests {
             ("# TYPE my_writes_total counter\nmy_writes_total 3\n", "writes_total", true),
             ("# HELP jobs Unlike writes_total.\nwrites_total_bytes 3\n", "writes_total", true),
         ] {
-            let mut page = Exposition::new(exported, "node=\"1\"".to_owned());
-            page.append(name, "counter", "Help.", [("", String::new(), 7)]);
-            assert_eq!(page.text != exported, is_appended, "{}", page.text);
+            let mut page = Page::new(exported, &[("node", "1")]);
+            page.gauge(name, "Help.", &[(Vec::new(), 7)]);
+            let text = page.into_text();
+            assert_eq!(text != exported, is_appended, "{text}");
         }
     }
 }

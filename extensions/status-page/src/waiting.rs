@@ -8,10 +8,10 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{self, HeaderValue};
 use hyper::{Request, Response, StatusCode};
+use node::internal::Exposition;
 use tokio::net::ToSocketAddrs;
 
 use crate::config::{MetricsText, StatusPageConfig};
-use crate::metrics::escaped;
 use crate::password::Authenticator;
 use crate::respond::{NOT_FOUND, TEXT, new_response, screen, unavailable};
 use crate::server::{Handler, StatusPage};
@@ -104,12 +104,10 @@ impl<F: Fn() -> String> Waiting<F> {
     }
 
     fn metrics(&self) -> String {
-        format!(
-            "# HELP quorate_waiting 1 while the process has no node yet.\n# TYPE quorate_waiting gauge\n\
-             quorate_waiting{{cluster=\"{}\"}} 1\n{}",
-            escaped(&self.cluster),
-            self.config.metrics.as_ref().map(MetricsText::render).unwrap_or_default()
-        )
+        let mut page = Exposition::with_labels(&[("cluster", &self.cluster)]);
+        page.gauge("quorate_waiting", "1 while the process has no node yet.", 1);
+        let exported = self.config.metrics.as_ref().map(MetricsText::render).unwrap_or_default();
+        page.into_text() + &exported
     }
 }
 

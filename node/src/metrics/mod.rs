@@ -9,6 +9,9 @@ mod counts;
 mod disabled;
 #[cfg(feature = "metrics")]
 mod exporter;
+pub(crate) mod exposition;
+mod family;
+pub(crate) mod histogram;
 
 use std::collections::VecDeque;
 
@@ -17,11 +20,11 @@ use replica::Health;
 
 use catalog::Series;
 pub(crate) use counts::Counts;
-pub use counts::{MetricFamily, MetricSample};
 #[cfg(not(feature = "metrics"))]
 use disabled::Exporter;
 #[cfg(feature = "metrics")]
 use exporter::Exporter;
+pub use family::{MetricFamily, MetricSample};
 
 /// The values of a node's gauges.
 #[derive(Clone, Copy, Debug)]

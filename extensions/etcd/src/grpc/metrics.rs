@@ -10,17 +10,17 @@ use std::time::Instant;
 use bytes::Bytes;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use hyper::{HeaderMap, Response};
+use node::internal::{Buckets, Exposition, Histogram};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
 use crate::grpc::methods::methods;
 use crate::grpc::traffic::{CountedStream, Traffic};
-use crate::metrics::exposition::Exposition;
-use crate::metrics::histogram::Histogram;
 use crate::metrics::lock;
 
 /// etcd's buckets for the duration of calls, in seconds.
-const HANDLING_BUCKETS: &[f64] = &[0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
+static HANDLING_BUCKETS: Buckets<11> =
+    Buckets::new([0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0]);
 /// The label `grpc_code` of each status code.
 #[rustfmt::skip] // a table
 const CODES: [&str; 17] = [
@@ -32,16 +32,19 @@ const CODES: [&str; 17] = [
 /// The metrics of all gRPC calls. Unknown methods are not counted, because clients could create unlimited label values with them.
 pub(crate) struct GrpcMetrics {
     /// The labels and the counts of each method, by request path.
-    methods: BTreeMap<String, (String, Arc<Mutex<Counts>>)>,
+    methods: BTreeMap<String, (MethodLabels, Arc<Mutex<Counts>>)>,
     traffic: Arc<Traffic>,
 }
+
+/// The names and values of the labels that identify a method.
+type MethodLabels = [(&'static str, &'static str); 3];
 
 #[derive(Clone)]
 struct Counts {
     started: u64,
     /// The number of finished calls, by status code.
     handled: [u64; CODES.len()],
-    durations: Histogram,
+    durations: Histogram<11>,
 }
 
 /// Returns the status code in a response's headers. A successful response has its code only in the trailers, so no code means `Ok`.
@@ -52,9 +55,12 @@ pub(crate) fn code_of(headers: &HeaderMap) -> Code {
 impl Default for GrpcMetrics {
     fn default() -> Self {
         let methods = methods().map(|(service, method, kind)| {
-            let labels = format!(r#"grpc_method="{method}",grpc_service="{service}",grpc_type="{kind}""#);
-            let counts =
-                Counts { started: 0, handled: [0; CODES.len()], durations: Histogram::new(HANDLING_BUCKETS) };
+            let labels = [("grpc_method", method), ("grpc_service", service), ("grpc_type", kind)];
+            let counts = Counts {
+                started: 0,
+                handled: [0; CODES.len()],
+                durations: Histogram::new(&HANDLING_BUCKETS),
+            };
             (format!("/{service}/{method}"), (labels, Arc::new(Mutex::new(counts))))
         });
         Self { methods: methods.collect(), traffic: Arc::default() }
@@ -77,21 +83,22 @@ impl GrpcMetrics {
     /// Appends the metrics. As in etcd, the counters exist from the start, so that Prometheus sees the first failure as an increase.
     pub(crate) fn render(&self, page: &mut Exposition) {
         let methods: Vec<_> =
-            self.methods.values().map(|(labels, counts)| (labels, lock(counts).clone())).collect();
-        let name = "grpc_server_started_total";
-        page.family(name, "counter", "Calls that have started.");
-        methods.iter().for_each(|(labels, counts)| page.sample(name, labels, counts.started));
-        let name = "grpc_server_handled_total";
-        page.family(name, "counter", "Calls that have finished, successfully or not.");
+            self.methods.values().map(|(labels, counts)| (*labels, lock(counts).clone())).collect();
+        let mut started = page.family("grpc_server_started_total", "counter", "Calls that have started.");
         for (labels, counts) in &methods {
-            for (code, calls) in CODES.iter().zip(counts.handled) {
-                page.sample(name, &format!(r#"grpc_code="{code}",{labels}"#), calls);
+            started.sample(labels, counts.started);
+        }
+        let help = "Calls that have finished, successfully or not.";
+        let mut handled = page.family("grpc_server_handled_total", "counter", help);
+        for ([method, service, kind], counts) in &methods {
+            for (code, calls) in CODES.into_iter().zip(counts.handled) {
+                handled.sample(&[("grpc_code", code), *method, *service, *kind], calls);
             }
         }
-        let name = "grpc_server_handling_seconds";
-        page.family(name, "histogram", "Time from the start of a call to the end of its response.");
+        let help = "Time from the start of a call to the end of its response.";
+        let mut durations = page.family("grpc_server_handling_seconds", "histogram", help);
         for (labels, counts) in methods.iter().filter(|(_, counts)| counts.started > 0) {
-            counts.durations.render(page, name, labels);
+            durations.samples(labels, &counts.durations.samples());
         }
         let [received, sent] =
             [&self.traffic.received, &self.traffic.sent].map(|bytes| bytes.load(Ordering::Relaxed));

@@ -5,22 +5,26 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
+use node::internal::{Buckets, Histogram};
 use quorate::health::Findings;
 use quorate::storage::{
     Batch, DiskSpace, Identity, LogStorage, Recovered, Repair, SnapshotStorage, StorageError, WriteSeq,
 };
 
-use crate::metrics::histogram::Histogram;
 use crate::metrics::lock;
 
 /// etcd's buckets for syncs and commits, in seconds.
-pub(super) const SYNC_BUCKETS: &[f64] =
-    &[0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.256, 0.512, 1.024, 2.048, 4.096, 8.192];
+pub(super) static SYNC_BUCKETS: Buckets<14> = Buckets::new([
+    0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.256, 0.512, 1.024, 2.048, 4.096, 8.192,
+]);
+
+/// The durations of syncs, in [`SYNC_BUCKETS`].
+pub(super) type SyncHistogram = Histogram<14>;
 
 /// Forwards every call to `log`, and records 1 duration for each sync.
 pub(super) struct MeteredLog<L> {
     log: L,
-    syncs: Arc<Mutex<Histogram>>,
+    syncs: Arc<Mutex<SyncHistogram>>,
     /// The writes in flight with their submission times, oldest first.
     in_flight: VecDeque<(WriteSeq, Instant)>,
     /// The end of the last sync. A write that was submitted earlier has waited for that sync, and the wait does not count.
@@ -28,7 +32,7 @@ pub(super) struct MeteredLog<L> {
 }
 
 impl<L> MeteredLog<L> {
-    pub(super) fn new(log: L, syncs: Arc<Mutex<Histogram>>) -> Self {
+    pub(super) fn new(log: L, syncs: Arc<Mutex<SyncHistogram>>) -> Self {
         Self { log, syncs, in_flight: VecDeque::new(), last_sync_at: Instant::now() }
     }
 }

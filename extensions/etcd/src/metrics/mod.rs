@@ -3,33 +3,30 @@
 //! The node's own metrics have other buckets, and no values for each peer.
 
 mod disk;
-pub(crate) mod exposition;
-pub(crate) mod histogram;
 mod peers;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use node::internal::{Exposition, Histogram};
 use quorate::storage::LogStorage;
 use quorate::transport::Transport;
 
-use crate::metrics::disk::{MeteredLog, SYNC_BUCKETS};
-use crate::metrics::exposition::Exposition;
-use crate::metrics::histogram::Histogram;
+use crate::metrics::disk::{MeteredLog, SYNC_BUCKETS, SyncHistogram};
 use crate::metrics::peers::{MeteredTransport, Peers};
 
 /// The measurements behind a server's `etcd_disk_*` and `etcd_network_peer_*` metrics. Get them from
 /// [`Feeds::meters`](crate::Feeds::meters), and wrap the node's storage and transport.
 #[derive(Clone, Debug)]
 pub struct Meters {
-    syncs: Arc<Mutex<Histogram>>,
+    syncs: Arc<Mutex<SyncHistogram>>,
     peers: Arc<Mutex<Peers>>,
     failed_proposals: Arc<AtomicU64>,
 }
 
 impl Default for Meters {
     fn default() -> Self {
-        let syncs = Arc::new(Mutex::new(Histogram::new(SYNC_BUCKETS)));
+        let syncs = Arc::new(Mutex::new(Histogram::new(&SYNC_BUCKETS)));
         Self { syncs, peers: Arc::default(), failed_proposals: Arc::default() }
     }
 }
@@ -53,11 +50,10 @@ impl Meters {
     pub(crate) fn render(&self, page: &mut Exposition) {
         let failed = self.failed_proposals.load(Ordering::Relaxed);
         page.counter("etcd_server_proposals_failed_total", "Proposals that failed or timed out.", failed);
-        let syncs = lock(&self.syncs).clone();
+        let syncs = lock(&self.syncs).samples();
         // There is no database file: a change is committed once it is durable in the log.
         for name in ["etcd_disk_wal_fsync_duration_seconds", "etcd_disk_backend_commit_duration_seconds"] {
-            page.family(name, "histogram", "Time until a write to the log is durable.");
-            syncs.render(page, name, "");
+            page.family(name, "histogram", "Time until a write to the log is durable.").samples(&[], &syncs);
         }
         let peers = lock(&self.peers).clone();
         peers.render(page);

@@ -8,6 +8,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
 use consensus_api::StoreId;
+use node::internal::{Buckets, Exposition, Histogram};
 use quorate::NodeId;
 use quorate::health::Findings;
 use quorate::transport::{
@@ -15,15 +16,13 @@ use quorate::transport::{
     TransportEvent,
 };
 
-use crate::metrics::exposition::Exposition;
-use crate::metrics::histogram::Histogram;
 use crate::metrics::lock;
 
 /// etcd's buckets for round trips, in seconds.
-const ROUND_TRIP_BUCKETS: &[f64] = &[
+static ROUND_TRIP_BUCKETS: Buckets<16> = Buckets::new([
     0.0001, 0.0002, 0.0004, 0.0008, 0.0016, 0.0032, 0.0064, 0.0128, 0.0256, 0.0512, 0.1024, 0.2048, 0.4096,
     0.8192, 1.6384, 3.2768,
-];
+]);
 /// The first byte of a health query and of a health report. The protocol between members pins both.
 const HEALTH_QUERY: u8 = 23;
 const HEALTH_REPORT: u8 = 24;
@@ -37,7 +36,7 @@ struct Peer {
     sent_bytes: u64,
     received_bytes: u64,
     send_failures: u64,
-    round_trips: Histogram,
+    round_trips: Histogram<16>,
     /// The ID of the last health check, and the time of its first query until a report has arrived.
     check: Option<([u8; 8], Option<Instant>)>,
 }
@@ -50,16 +49,16 @@ fn health_check_id(frame: &Frame, kind: u8) -> Option<[u8; 8]> {
 impl Peers {
     fn peer(&mut self, node: NodeId) -> &mut Peer {
         self.0.entry(node).or_insert_with(|| {
-            let round_trips = Histogram::new(ROUND_TRIP_BUCKETS);
+            let round_trips = Histogram::new(&ROUND_TRIP_BUCKETS);
             Peer { sent_bytes: 0, received_bytes: 0, send_failures: 0, round_trips, check: None }
         })
     }
 
     pub(super) fn render(&self, page: &mut Exposition) {
         let mut counter = |name, help, label, value: fn(&Peer) -> u64| {
-            page.family(name, "counter", help);
+            let mut family = page.family(name, "counter", help);
             for (node, peer) in &self.0 {
-                page.sample(name, &format!(r#"{label}="{:x}""#, node.0), value(peer));
+                family.sample(&[(label, &format!("{:x}", node.0))], value(peer));
             }
         };
         counter("etcd_network_peer_sent_bytes_total", "Bytes sent to a peer.", "To", |it| it.sent_bytes);
@@ -69,9 +68,9 @@ impl Peers {
         let help = "Messages that could not be sent to a peer.";
         counter("etcd_network_peer_sent_failures_total", help, "To", |it| it.send_failures);
         let name = "etcd_network_peer_round_trip_time_seconds";
-        page.family(name, "histogram", "Time from a health query to the peer's response.");
+        let mut family = page.family(name, "histogram", "Time from a health query to the peer's response.");
         for (node, peer) in &self.0 {
-            peer.round_trips.render(page, name, &format!(r#"To="{:x}""#, node.0));
+            family.samples(&[("To", &format!("{:x}", node.0))], &peer.round_trips.samples());
         }
     }
 }

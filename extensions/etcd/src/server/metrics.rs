@@ -1,12 +1,12 @@
 //! The page `/metrics`: the series of etcd's alert rules and dashboard, and the gauges of the health model.
 
+use node::internal::Exposition;
 use program::resources::Usage;
 use quorate::runtime::Role;
 use tokio::task::spawn_blocking;
 
 use crate::member::availability::has_leader;
 use crate::member::{LOCAL, Member, VERSION};
-use crate::metrics::exposition::Exposition;
 use crate::state::State;
 
 /// Renders all metrics in Prometheus' text format. Returns `None` if the node has stopped.
@@ -20,11 +20,9 @@ pub(super) async fn render(member: &Member) -> Option<String> {
         append_process(&mut page, &usage);
     }
     for gauge in member.node().health().await.gauges() {
-        page.family(gauge.name, "gauge", gauge.help);
+        let mut family = page.family(gauge.name, "gauge", gauge.help);
         for (labels, value) in gauge.samples {
-            let labels: Vec<String> =
-                labels.iter().map(|(name, value)| format!("{name}=\"{value}\"")).collect();
-            page.sample(gauge.name, &labels.join(","), value);
+            family.sample(&labels, value);
         }
     }
     Some(page.into_text())
@@ -63,10 +61,10 @@ async fn append_server(page: &mut Exposition, member: &Member) -> Option<()> {
     // Despite their names, etcd declares these 2 metrics as gauges.
     page.gauge("etcd_server_proposals_committed_total", "The commit index.", status.commit.0);
     page.gauge("etcd_server_proposals_applied_total", "The applied index.", status.applied.0);
-    page.family("etcd_server_id", "gauge", "1, with this member's ID as a label.");
-    page.sample("etcd_server_id", &format!(r#"server_id="{:x}""#, status.node.0), 1);
-    page.family("etcd_server_version", "gauge", "1, with this member's version as a label.");
-    page.sample("etcd_server_version", &format!(r#"server_version="{VERSION}""#), 1);
+    page.family("etcd_server_id", "gauge", "1, with this member's ID as a label.")
+        .sample(&[("server_id", &format!("{:x}", status.node.0))], 1);
+    page.family("etcd_server_version", "gauge", "1, with this member's version as a label.")
+        .sample(&[("server_version", VERSION)], 1);
     Some(())
 }
 
