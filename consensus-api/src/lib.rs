@@ -91,11 +91,14 @@ mod engine;
 mod engine_support;
 mod error;
 pub mod health;
+#[doc(hidden)]
+pub mod internal;
 mod log;
 mod membership;
 #[doc(hidden)]
 pub mod mutation;
 mod options;
+mod poison;
 mod primitives;
 pub mod quorum;
 pub mod record;

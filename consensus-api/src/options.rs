@@ -3,11 +3,12 @@
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use thiserror::Error;
 
+use crate::poison::lock;
 use crate::{Error, StartError, TransportError};
 
 /// The error for an option that is out of range or conflicts with another option. Nothing was started.
@@ -52,7 +53,7 @@ const INTERNED_MAX: usize = 1000;
 /// Converts `problem` to the `&'static str` that [`StartError::Options`] requires. Each distinct message is leaked only once.
 fn intern(problem: String) -> &'static str {
     static INTERNED: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
-    let mut interned = INTERNED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut interned = lock(&INTERNED);
     if let Some(problem) = interned.get(problem.as_str()) {
         return problem;
     }

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
+use consensus_api::internal::lock;
 use futures::FutureExt;
 use tokio::task::{AbortHandle, JoinSet};
 use tracing::Instrument;
@@ -56,7 +57,7 @@ impl<T: Send + 'static> ConnectionTasks<T> {
 
     /// Returns the number of pending connections.
     pub(crate) fn pending_count(&self) -> usize {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner).len()
+        lock(&self.pending).len()
     }
 
     /// Spawns the future that `serve` returns for a new connection.
@@ -68,7 +69,7 @@ impl<T: Send + 'static> ConnectionTasks<T> {
         self.next_number += 1;
         // Insert before the spawn, because another thread may run the task at once.
         let connection = PendingConnection { remote_addr: stream.remote_addr(), task: None };
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner).insert(number, connection);
+        lock(&self.pending).insert(number, connection);
 
         let admission = Admission { number, pending: self.pending.clone() };
         let guard = TaskGuard(admission.clone());
@@ -78,8 +79,7 @@ impl<T: Send + 'static> ConnectionTasks<T> {
             output
         });
         let task = self.tasks.spawn(guarded.in_current_span());
-        if let Some(connection) = self.pending.lock().unwrap_or_else(PoisonError::into_inner).get_mut(&number)
-        {
+        if let Some(connection) = lock(&self.pending).get_mut(&number) {
             connection.task = Some(task);
         }
     }
@@ -87,7 +87,7 @@ impl<T: Send + 'static> ConnectionTasks<T> {
     /// Closes the oldest pending connection, if there is any. A real client completes its handshake
     /// quickly, so the oldest connection is most likely idle.
     pub fn evict_oldest(&mut self) -> Option<Evicted> {
-        let (_, oldest) = self.pending.lock().unwrap_or_else(PoisonError::into_inner).pop_first()?;
+        let (_, oldest) = lock(&self.pending).pop_first()?;
         oldest.task?.abort();
         Some(Evicted { remote_addr: oldest.remote_addr })
     }
@@ -121,12 +121,12 @@ pub struct Admission {
 impl Admission {
     /// Exempts the connection from eviction.
     pub fn admit(&self) {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.number);
+        lock(&self.pending).remove(&self.number);
     }
 
     /// Returns whether the connection can still be evicted.
     pub fn is_pending(&self) -> bool {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner).contains_key(&self.number)
+        lock(&self.pending).contains_key(&self.number)
     }
 }
 

@@ -5,9 +5,10 @@ use std::future::pending;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::panic::AssertUnwindSafe;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
+use consensus_api::internal::ignore_poison;
 use futures::stream::{BoxStream, Stream, StreamExt, empty, poll_fn};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
@@ -89,7 +90,7 @@ impl Incoming {
             sleep_until(resume_at).await;
             self.resume_at = None;
         }
-        let connections = self.connections.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let connections = ignore_poison(self.connections.get_mut());
         let Some(accepted) = connections.next().await else {
             // Dropping the stream releases its listener, so that callers are refused instead of left waiting.
             (*connections, self.has_ended) = (empty().boxed(), true);

@@ -1,9 +1,10 @@
 //! [`PasswordList`]: the accepted passwords of a user or a port.
 
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
 use std::{fmt, io, iter};
 
+use consensus_api::internal::lock;
 use hmac::digest::CtOutput;
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
@@ -91,7 +92,7 @@ impl PasswordList {
     pub fn reload(&self) -> io::Result<()> {
         let Some(file) = &self.file else { return Ok(()) };
         let reloaded = file.read_accepted()?;
-        let mut accepted = self.accepted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut accepted = lock(&self.accepted);
         if *accepted != reloaded {
             reloaded.log_warning();
             *accepted = reloaded;
@@ -101,7 +102,7 @@ impl PasswordList {
 
     /// Returns the number of accepted passwords.
     pub fn count(&self) -> usize {
-        self.accepted.lock().unwrap_or_else(PoisonError::into_inner).count
+        lock(&self.accepted).count
     }
 
     /// Returns whether `given` is one of the passwords. An empty password never is.
@@ -110,7 +111,7 @@ impl PasswordList {
             return false;
         }
         let given = digest(given);
-        self.accepted.lock().unwrap_or_else(PoisonError::into_inner).digests.contains(&given)
+        lock(&self.accepted).digests.contains(&given)
     }
 }
 

@@ -2,8 +2,9 @@
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
+use consensus_api::internal::lock;
 use tracing::{debug, warn};
 
 use crate::log_throttle::LogThrottle;
@@ -28,7 +29,7 @@ impl RefusalLog {
     /// Logs a refusal. `cause` is the category for the rate limit. `reason` states the fault and the remedy, and may hold untrusted text.
     pub fn record(&self, from: Option<SocketAddr>, cause: &'static str, reason: &str) {
         let subject = (from.map(|address| address.ip()), cause);
-        let report = self.throttle.lock().unwrap_or_else(PoisonError::into_inner).may_log(subject);
+        let report = lock(&self.throttle).may_log(subject);
         let from = from.map_or_else(|| "an unknown address".to_owned(), |address| address.to_string());
         let (port, reason) = (self.port, printable(reason));
         match report {

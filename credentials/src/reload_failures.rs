@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use consensus_api::health::{Condition, Findings, ProblemKind};
+use consensus_api::internal::lock;
 
 use crate::LogThrottle;
 
@@ -52,6 +53,6 @@ impl ReloadFailures {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }

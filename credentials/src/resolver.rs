@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::thread;
 
 use async_trait::async_trait;
 use consensus_api::Address;
+use consensus_api::internal::lock;
 use tokio::sync::oneshot;
 
 /// Resolves the addresses of peers. The default uses the system resolver (DNS and the hosts file) on `host:port`. A custom resolver may
@@ -92,8 +93,7 @@ fn take_waiters(name: &str) -> Vec<oneshot::Sender<LookupResult>> {
 }
 
 fn lookups() -> MutexGuard<'static, Lookups> {
-    // A panic cannot leave the state half-changed, so poisoning is ignored.
-    LOOKUPS.lock().unwrap_or_else(PoisonError::into_inner)
+    lock(&LOOKUPS)
 }
 
 #[cfg(test)]
@@ -114,7 +114,7 @@ mod tests {
 
     fn hanging_lookup(_: &str) -> io::Result<Vec<SocketAddr>> {
         LOOKUP_COUNT.fetch_add(1, Ordering::Relaxed);
-        let _gate = LOOKUP_GATE.lock().unwrap_or_else(PoisonError::into_inner);
+        let _gate = lock(&LOOKUP_GATE);
         "127.0.0.1:7".parse().map(|address| vec![address]).map_err(io::Error::other)
     }
 

@@ -2,9 +2,10 @@
 
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use consensus_api::TransportError;
+use consensus_api::internal::lock;
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
 
@@ -156,8 +157,7 @@ impl Secret {
     }
 
     fn keys(&self) -> MutexGuard<'_, Keys> {
-        // A panic cannot leave the keys half-changed, so poisoning is ignored.
-        self.0.keys.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0.keys)
     }
 }
 

@@ -57,7 +57,6 @@ mod host;
 #[doc(hidden)]
 pub mod internal;
 mod local_network;
-mod lock;
 pub mod low_level;
 mod memory_log;
 mod metrics;

@@ -5,9 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, Waker};
 
+use consensus_api::internal::lock;
 use consensus_api::{Frame, Identity, Lane, NodeId, SendError, Transport, TransportError, TransportEvent};
-
-use crate::lock::lock;
 
 /// An in-process network that creates a [`LocalTransport`] for each node. Nodes may join, stop and restart.
 #[derive(Clone, Debug, Default)]

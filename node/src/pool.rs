@@ -1,16 +1,15 @@
 //! [`Pool`]: a thread pool for blocking work. The groups of a host share their pools.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
 use std::time::Duration;
 
+use consensus_api::internal::{ignore_poison, lock};
 use replica::caught;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tracing::Span;
-
-use crate::lock::lock;
 
 /// Idle time after which a thread exits.
 const IDLE_MAX: Duration = Duration::from_secs(10);
@@ -131,8 +130,7 @@ impl Pool {
                 break;
             }
             state.idle += 1;
-            let (woken, wait) =
-                self.job_queued.wait_timeout(state, IDLE_MAX).unwrap_or_else(PoisonError::into_inner);
+            let (woken, wait) = ignore_poison(self.job_queued.wait_timeout(state, IDLE_MAX));
             state = woken;
             state.idle -= 1;
             if wait.timed_out() && state.jobs.is_empty() {

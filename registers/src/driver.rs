@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use consensus_api::internal::lock;
 use consensus_api::{
     After, Clock, DiskSpace, Effects, Frame, LogStorage, Message as _, MessageError, NodeId, Outgoing,
     PeerConnection, SendError, StorageError, StoreId, Time, Timer, Transport, TransportEvent,
@@ -40,7 +41,7 @@ pub(crate) struct DriverStatus {
 
 impl DriverStatus {
     pub(crate) fn connections(&self) -> Vec<PeerConnection> {
-        self.connections.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.connections).clone()
     }
 }
 
@@ -147,7 +148,7 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
     }
 
     fn publish_connections(&self) {
-        *self.status.connections.lock().unwrap_or_else(PoisonError::into_inner) = self.transport.peers();
+        *lock(&self.status.connections) = self.transport.peers();
     }
 
     /// Feeds all pending inputs to the state machine, and returns true if there were any. An error stops the node.

@@ -13,8 +13,9 @@ use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
+use consensus_api::internal::lock;
+
 use crate::disk::{File, Folder, Lock, Volume};
-use crate::mutex::lock;
 
 /// Kind of file operation that can be made to fail.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

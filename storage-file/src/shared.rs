@@ -5,12 +5,12 @@ use std::sync::{Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
 use consensus_api::health::{DiskUsage, Findings};
+use consensus_api::internal::lock;
 use consensus_api::{DiskSpace, GroupId, StorageError, WriteSeq};
 
 use crate::damage::Damage;
 use crate::format::operation::{LogId, Seed};
 use crate::index::logs::Logs;
-use crate::mutex::lock;
 
 /// State shared by all threads of an open log. No lock is held during file I/O.
 #[derive(Default)]

@@ -8,8 +8,9 @@ mod harness;
 
 use std::alloc::System;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
+use consensus_api::internal::lock;
 use consensus_api::{Batch, LogStorage, WriteSeq};
 use quorate_storage_file::{FileLog, FileLogConfig};
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, Stats, StatsAlloc};
@@ -40,7 +41,7 @@ fn write(log: &mut FileLog, seq: &mut u64, batches: Vec<Batch>) -> Stats {
 
 #[test]
 fn append_allocates_per_batch_not_per_entry() {
-    let _serial = SERIAL.lock().unwrap_or_else(PoisonError::into_inner);
+    let _serial = lock(&SERIAL);
     let directory = tempfile::tempdir().unwrap();
     let (mut log, _) = open_at(directory.path(), FileLogConfig::default()).unwrap();
     let (mut seq, mut first) = (0, 1);
@@ -77,7 +78,7 @@ fn retained_heap_bytes(path: &Path) -> usize {
 #[test]
 fn index_of_10_million_small_entries_fits_32_mib() {
     const ENTRIES: u64 = 100_000;
-    let _serial = SERIAL.lock().unwrap_or_else(PoisonError::into_inner);
+    let _serial = lock(&SERIAL);
     let directory = tempfile::tempdir().unwrap();
     let mut retained = Vec::new();
     for part in 0..3 {

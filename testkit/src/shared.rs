@@ -1,6 +1,8 @@
 //! [`Shared`]: simulation state that tasks can access.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use consensus_api::internal::lock;
 
 /// A value that the simulator shares with the tasks of its processes. All tasks run in one thread, but they must be `Send`.
 #[derive(Default, Debug)]
@@ -12,7 +14,7 @@ impl<T> Shared<T> {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, T> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

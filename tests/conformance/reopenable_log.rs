@@ -1,10 +1,11 @@
 //! [`ReopenableLog`]: an in-memory log that a test can reopen, and that is correct unless it has a [`Flaw`].
 
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
 use async_trait::async_trait;
+use consensus_api::internal::lock;
 use quorate::engine::{Batch, Entry, Op, WriteSeq};
 use quorate::local::{MemoryLog, MemoryReader};
 use quorate::machine::Index;
@@ -75,10 +76,6 @@ impl Disk {
 }
 
 pub(crate) type SharedDisk = Arc<Mutex<Disk>>;
-
-pub(crate) fn lock(disk: &SharedDisk) -> MutexGuard<'_, Disk> {
-    disk.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// A log on a [`SharedDisk`].
 pub(crate) struct ReopenableLog {

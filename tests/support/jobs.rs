@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use std::{fs, io, thread};
 
+use consensus_api::internal::lock;
 use quorate::disk::{ApplyBatch, DigestView, DiskError, DiskQueryable, DiskStateMachine, Export};
 use quorate::machine::{LogTime, Member};
 use quorate::outbox::{Outbox, OutboxQueue};
@@ -235,7 +236,7 @@ impl<const WANTS_MEMBERS: bool> DiskJobs<WANTS_MEMBERS> {
     }
 
     fn content(&self) -> MutexGuard<'_, Content<WANTS_MEMBERS>> {
-        self.content.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.content)
     }
 
     fn read(file: &Path) -> Result<Content<WANTS_MEMBERS>, DiskError> {
@@ -265,7 +266,7 @@ impl<const WANTS_MEMBERS: bool> DiskStateMachine for DiskJobs<WANTS_MEMBERS> {
     type Response = Response;
 
     fn apply(&self, batch: ApplyBatch<'_, Self>) -> Result<(), DiskError> {
-        let mut versions = self.probe.batch_versions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut versions = lock(&self.probe.batch_versions);
         versions.push(batch.version());
         versions.dedup();
         drop(versions);

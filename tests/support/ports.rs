@@ -5,7 +5,9 @@
 
 use std::net::TcpListener;
 use std::ops::Range;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
+
+use consensus_api::internal::lock;
 
 /// These ports are below the range from which the system takes the ports of outgoing connections.
 const PORTS: Range<u16> = 10_000..30_000;
@@ -45,14 +47,14 @@ fn listen(port: u16) -> Option<TcpListener> {
 
 /// Returns free ports that no other call returns, in this process or in another running test.
 pub fn free_ports<const N: usize>() -> [u16; N] {
-    let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut reserved = lock(&RESERVED);
     [(); N].map(|()| reserved.next_port())
 }
 
 /// Returns the first of `count` consecutive ports that no other call returns.
 pub fn consecutive_ports(count: u16) -> u16 {
     assert!(count < BLOCK_LEN, "a block has only {} ports", BLOCK_LEN - 1);
-    let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut reserved = lock(&RESERVED);
     let mut found = 0..0;
     while found.len() < count.into() {
         let port = reserved.next_port();

@@ -7,8 +7,9 @@ use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
+use consensus_api::internal::{ignore_poison, lock};
 use tempfile::TempDir;
 
 use crate::ports::free_ports;
@@ -81,7 +82,7 @@ impl ProcessCluster {
     /// Returns the port of a member that has this `name`, such as "peer". The port survives
     /// restarts.
     pub fn port(&self, id: u64, name: &str) -> u16 {
-        let mut ports = self.ports.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ports = lock(&self.ports);
         let count = ports.len() as u16;
         let assign =
             || if self.hosts.is_empty() { free_ports::<1>()[0] } else { FIRST_NAMESPACE_PORT + count };
@@ -90,7 +91,7 @@ impl ProcessCluster {
 
     /// Gives a member on 127.0.0.1 another port for `name`.
     pub fn change_port(&mut self, id: u64, name: &str) {
-        self.ports.get_mut().unwrap_or_else(PoisonError::into_inner).remove(&(id, name.to_owned()));
+        ignore_poison(self.ports.get_mut()).remove(&(id, name.to_owned()));
     }
 
     fn host(&self, id: u64) -> IpAddr {

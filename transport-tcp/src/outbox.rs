@@ -1,8 +1,9 @@
 //! [`Outbox`]: the frames queued for one connection.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
+use consensus_api::internal::lock;
 use consensus_api::{ConnectionState, Frame, Lane, SendError};
 use tokio::sync::Notify;
 
@@ -154,8 +155,7 @@ impl Outbox {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // A panic cannot leave the state half-changed, so poisoning is ignored.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

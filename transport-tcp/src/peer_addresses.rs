@@ -1,8 +1,9 @@
 //! [`PeerAddresses`]: the candidate addresses of a peer, the last working address, and the current outage.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use consensus_api::internal::lock;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -149,7 +150,6 @@ impl PeerAddresses {
     }
 
     fn contact(&self) -> MutexGuard<'_, Contact> {
-        // A panic cannot leave the state half-changed, so poisoning is ignored.
-        self.contact.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.contact)
     }
 }

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::fmt::Display;
 use std::io;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use consensus_api::internal::lock;
 use consensus_api::{Identity, Incarnation, NodeId, PeerRefusal, StoreId, TransportEvent};
 use credentials::{LogThrottle, printable};
 use tokio::sync::watch;
@@ -308,7 +309,6 @@ impl Registry {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // A panic cannot leave the state half-changed, so poisoning is ignored.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }

@@ -5,10 +5,11 @@ mod listen_address;
 use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll};
 
 use consensus_api::health::Findings;
+use consensus_api::internal::{ignore_poison, lock};
 use consensus_api::{
     Address, Frame, Identity, Lane, NodeId, PeerConnection, SendError, StoreId, Transport, TransportError,
     TransportEvent,
@@ -189,8 +190,7 @@ impl Tcp {
     }
 
     fn stage(&self) -> MutexGuard<'_, Stage> {
-        // A panic cannot leave the state half-changed, so poisoning is ignored.
-        self.stage.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.stage)
     }
 }
 
@@ -212,7 +212,7 @@ impl Transport for Tcp {
                     .to_owned(),
             ));
         };
-        let stage = self.stage.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let stage = ignore_poison(self.stage.get_mut());
         let (Some(source), Stage::Bound(peers)) = (self.source.take(), &*stage) else {
             return Err(TransportError(format!(
                 "the transport of node {me} is attached already; bind one for each node"
@@ -241,7 +241,7 @@ impl Transport for Tcp {
     }
 
     fn send(&mut self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
-        match self.stage.get_mut().unwrap_or_else(PoisonError::into_inner) {
+        match ignore_poison(self.stage.get_mut()) {
             Stage::Attached(links) => links.send(to, lane, frame),
             Stage::Bound(_) => Err(SendError::UnknownPeer),
         }

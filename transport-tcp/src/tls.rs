@@ -2,9 +2,10 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use consensus_api::health::Findings;
+use consensus_api::internal::lock;
 use consensus_api::{ClusterName, NodeId, TransportError};
 use credentials::ByteStream;
 use credentials::tls::{self, Certificate, CertificateAudit, CertificateUsage, Source};
@@ -199,8 +200,7 @@ impl Tls {
     }
 
     fn shared(&self) -> MutexGuard<'_, Shared> {
-        // A panic cannot leave the state half-changed, so poisoning is ignored.
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.shared)
     }
 }
 

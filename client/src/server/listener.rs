@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use consensus_api::health::Findings;
+use consensus_api::internal::lock;
 use consensus_api::{ClusterName, Error, GroupId, NodeId, Queryable, StateMachine};
 use credentials::internal::Admission;
 use credentials::{ByteStream, Incoming, Socket};
@@ -16,7 +17,6 @@ use tokio::net::{TcpListener, ToSocketAddrs};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use crate::lock::lock;
 use crate::protocol::admin_call::AdminCall;
 use crate::protocol::extension::ExtensionRequest;
 use crate::protocol::groups::{self, GroupStatus};

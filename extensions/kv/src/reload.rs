@@ -1,8 +1,9 @@
 //! [`Reloader`]: reloads the files of all secrets, passwords and certificates on SIGHUP.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 
+use consensus_api::internal::lock;
 use credentials::{Secret, printable};
 use quorate::NodeId;
 use quorate::health::{Condition, Findings, ProblemKind};
@@ -100,9 +101,4 @@ impl fmt::Debug for Reloader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Reloader")
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A panic cannot leave a list half-changed, so poisoning is ignored.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

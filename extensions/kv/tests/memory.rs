@@ -2,9 +2,10 @@
 
 use std::alloc::System;
 use std::io;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use bytes::Bytes;
+use consensus_api::internal::lock;
 use quorate::machine::{Index, LogTime, Snapshot};
 use quorate::{ApplyContext, StateMachine};
 use quorate_kv::state::command::Step;
@@ -47,7 +48,7 @@ fn put(store: &mut Store, number: u64) {
 
 #[test]
 fn restored_store_has_little_overhead_per_key() {
-    let _serial = SERIAL.lock().unwrap_or_else(PoisonError::into_inner);
+    let _serial = lock(&SERIAL);
     let mut bytes = Vec::new();
     filled().snapshot().write_to(&mut bytes).unwrap();
     let before = allocated_bytes();
@@ -63,7 +64,7 @@ fn restored_store_has_little_overhead_per_key() {
 #[test]
 fn snapshot_under_writes_copies_little_beyond_overwritten_pairs() {
     const OVERWRITTEN: u64 = 2_000;
-    let _serial = SERIAL.lock().unwrap_or_else(PoisonError::into_inner);
+    let _serial = lock(&SERIAL);
     let mut store = filled();
     let before = allocated_bytes();
     let snapshot = store.snapshot();

@@ -11,10 +11,11 @@ use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::{io, iter};
 
 use consensus_api::database::{ExportFn, Records};
+use consensus_api::internal::lock;
 use consensus_api::{Failure, GroupId};
 use durable::Access;
 use node::{DiskError, Host, OnDisk};
@@ -115,7 +116,7 @@ impl<D: DiskPartition> Directories<D> {
     }
 
     fn known_groups(&self) -> MutexGuard<'_, BTreeSet<GroupId>> {
-        self.groups.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.groups)
     }
 }
 

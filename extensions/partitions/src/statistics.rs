@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::mem;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use consensus_api::internal::lock;
 use consensus_api::{GroupId, NodeId, Time};
 use node::{LeaderPlacement, NodeConfig};
 use serde::{Deserialize, Serialize};
@@ -99,11 +100,11 @@ impl Statistics {
     }
 
     pub(crate) fn zones(&self) -> MutexGuard<'_, BTreeMap<NodeId, String>> {
-        self.zones.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.zones)
     }
 
     pub(crate) fn planner(&self) -> MutexGuard<'_, Option<PlannerReport>> {
-        self.planner.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.planner)
     }
 
     pub(crate) fn count_request(&self, group: GroupId, is_write: bool, now: Time) {
@@ -124,7 +125,7 @@ impl Statistics {
     }
 
     fn load_at(&self, now: Time) -> MutexGuard<'_, Load> {
-        let mut load = self.load.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut load = lock(&self.load);
         load.advance(now);
         load
     }

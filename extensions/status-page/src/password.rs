@@ -2,12 +2,13 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use consensus_api::internal::lock;
 use credentials::internal::{PasswordFile, PasswordFormat, PasswordList};
 use hyper::Request;
 use hyper::header::AUTHORIZATION;
@@ -115,7 +116,7 @@ impl Authenticator {
     }
 
     fn record_failure(&self, from: Option<SocketAddr>) {
-        let mut denied = self.denied.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut denied = lock(&self.denied);
         denied.count += 1;
         if denied.last_logged.is_none_or(|logged_at| logged_at.elapsed() >= LOG_INTERVAL) {
             denied.last_logged = Some(Instant::now());

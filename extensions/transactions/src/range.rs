@@ -1,8 +1,9 @@
 //! Key ranges across partitions: [`RangePart`], the keys of a range in one partition, and [`Cursor`], which visits all parts of a range.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use bytes::Bytes;
+use consensus_api::internal::lock;
 use quorate_partitions::{Key, KeyRange, Span, stable_hash};
 use serde::{Deserialize, Serialize};
 use smallvec::smallvec;
@@ -76,7 +77,7 @@ impl SlotKeys {
             Span::Range(range) => return range.start.0.clone(),
             Span::Slot { index, count } => (*index as usize, *count as usize),
         };
-        let mut keys = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut keys = lock(&self.0);
         if keys.len() != count {
             *keys = vec![None; count];
             let (mut candidates, mut missing) = ((0..u32::MAX).map(u32::to_le_bytes), count);

@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use consensus_api::database::{Database, DigestFn, ExportFn, LastError, Records, Transaction};
+use consensus_api::internal::lock;
 use consensus_api::{ApplyContext, Failure, Index, LogTime, Member, Queryable, Snapshot, StateMachine};
 
 use crate::disk::archive::Archive;
 use crate::disk::directory::{self, OwnedDirectory};
 use crate::disk::store::{Opened, Store, commit};
 use crate::disk::{DiskError, DiskQueryable, DiskStateMachine};
-use crate::lock::lock;
 use crate::outbox::Outbox;
 
 /// The state machine of a service whose state is in the database `D`. It dereferences to `D`, so a read closure calls the methods of `D`.

@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use consensus_api::database::{FIRST_RECORD_KEY, Records, Transaction};
+use consensus_api::internal::lock;
 use consensus_api::{Failure, Index};
 use replica::{Digesting, REPLACE_NODE};
 
 use crate::disk::archive::{ARCHIVE_MAGIC, Archive, CHECKPOINT_MAGIC, MAGIC_BYTES, Unpacker};
 use crate::disk::directory::{self, OwnedDirectory};
 use crate::disk::{ApplyBatch, DiskError, DiskStateMachine, OnDisk};
-use crate::lock::lock;
 
 /// The key of the record that every database has from its creation on: 1 byte, and then the digest of the initial files, if any.
 const ORIGIN_KEY: u32 = 0;

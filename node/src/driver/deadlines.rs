@@ -7,13 +7,13 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use consensus_api::internal::lock;
 use consensus_api::{Error, Time};
 use replica::{ApplyWork, Tickets};
 
 use crate::handle::permit::Permit;
 use crate::handle::responder::Responder;
 use crate::handle::ticket::{ProposalTicket, ReadFn, ReadTicket, Waiter};
-use crate::lock::lock;
 
 /// Minimum interval between 2 scans of the pending requests. A request fails at most this long after its deadline.
 const SCAN_INTERVAL: Duration = Duration::from_millis(20);

@@ -9,10 +9,10 @@ use std::mem;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
+use consensus_api::internal::lock;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, WeakUnboundedSender, unbounded_channel};
 
 use crate::handle::host_budget::{HostBudget, HostWaiter};
-use crate::lock::lock;
 
 /// A fair semaphore of bytes. It sends each waiting request `T` to the node as soon as the request's bytes are acquired.
 pub(crate) struct Budget<T> {

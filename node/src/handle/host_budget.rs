@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Mutex, Weak};
 
-use crate::lock::lock;
+use consensus_api::internal::lock;
 
 /// A host-wide semaphore of bytes. A request acquires its group's [`Budget`](super::budget::Budget) first, and then this budget.
 pub(crate) struct HostBudget {

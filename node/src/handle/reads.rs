@@ -5,6 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
+use consensus_api::internal::lock;
 use consensus_api::{Error, Index, Member, Queryable, StateMachine, Time};
 use futures::future::{Either, select};
 use replica::{AnyApplier, ReadLevel};
@@ -13,7 +14,6 @@ use tokio::sync::oneshot;
 use crate::handle::Node;
 use crate::handle::request::Request;
 use crate::handle::ticket::ReadFn;
-use crate::lock::lock;
 
 impl<S: StateMachine, D> Node<S, D> {
     /// Waits until this node's state is as recent as `level` requires, and returns an index that the state has reached. With

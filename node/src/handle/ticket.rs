@@ -5,13 +5,13 @@
 use std::any::Any;
 use std::sync::{Arc, Mutex};
 
+use consensus_api::internal::lock;
 use consensus_api::{Error, Index, Time};
 use replica::{AnyApplier, AnyReply, AnyResponse, Reply, SessionAnswer, caught};
 use tokio::sync::oneshot;
 
 use crate::handle::permit::Permit;
 use crate::handle::responder::Responder;
-use crate::lock::lock;
 
 const KEEP_PANICKED: &str = "the caller's `keep` function panicked";
 

@@ -3,11 +3,11 @@
 use std::any::TypeId;
 use std::sync::{Arc, Mutex};
 
+use consensus_api::internal::lock;
 use consensus_api::{ClusterName, Lineage, Membership, PayloadSchema};
 use replica::NodeConfig;
 
 use crate::host::group_transport::GroupRegistration;
-use crate::lock::lock;
 
 /// Number of distinct values of each kind that stay interned. A further value replaces the most recent value.
 const INTERNED_MAX: usize = 64;

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 
 use consensus_api::health::Findings;
+use consensus_api::internal::lock;
 use consensus_api::{
     Frame, GroupId, Identity, Lane, NodeId, PeerConnection, SendError, StoreId, Transport, TransportError,
     TransportEvent,
@@ -15,7 +16,6 @@ use crate::host::bundle::OVERHEAD_BYTES;
 use crate::host::link::GROUPS_MAX;
 use crate::host::mailbox::Mailbox;
 use crate::host::shared::HostShared;
-use crate::lock::lock;
 
 /// The transport of a group. Group 0 uses the host's transport directly, like a plain node, and manages the peer addresses. Other groups
 /// send bundles.

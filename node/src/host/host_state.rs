@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 
 use crate::host::shared::HostShared;
 use crate::host::storage::AnyStorage;
-use crate::lock::lock;
+use consensus_api::internal::lock;
 use replica::{RUNTIME_GONE, SHUT_DOWN, Warnings};
 
 /// The storage, the warnings and the shutdown state of a host.

@@ -13,6 +13,7 @@ mod records;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use consensus_api::internal::lock;
 use consensus_api::mutation::mutated;
 use consensus_api::{Engine, Generation, GroupId, Membership, PeerConnection, Role, Time};
 use replica::{Activity, Replica, SHUT_DOWN};
@@ -22,7 +23,6 @@ use crate::host::hosted_group::records::LeaderPosition;
 use crate::host::link::LinkState;
 use crate::host::mailbox::Notices;
 use crate::host::shared::HostShared;
-use crate::lock::lock;
 use crate::pool::Pools;
 
 /// The quiescence state of a replica on a host.

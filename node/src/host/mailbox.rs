@@ -6,9 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
+use consensus_api::internal::lock;
 use consensus_api::{Generation, GroupId, NodeId, Time, TransportEvent};
-
-use crate::lock::lock;
 
 /// Maximum bytes of frames in a mailbox. Further frames are dropped, so a stalled group does not block other groups.
 const BYTES_MAX: usize = 64 << 20;

@@ -21,6 +21,7 @@ use std::pin::pin;
 use std::sync::atomic::Ordering::{Relaxed, Release};
 use std::sync::{Arc, Mutex};
 
+use consensus_api::internal::lock;
 use consensus_api::{
     Clock, ClusterName, Error, Generation, GroupId, Identity, Index, LogStorage, NodeId, PeerConnection,
     Prng, StartError, StorageError, StoreId,
@@ -35,7 +36,6 @@ use crate::host::group_transport::GroupRegistration;
 use crate::host::host_state::HostState;
 use crate::host::mailbox::{Mailbox, Notices};
 use crate::host::shared::HostShared;
-use crate::lock::lock;
 
 /// A process that is a member of many groups. [`Host::builder`] starts a host, and [`group`](Self::group) starts its replicas.
 ///

@@ -24,11 +24,11 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 
 use consensus_api::GroupId;
+use consensus_api::internal::lock;
 use futures::future::BoxFuture;
 use replica::caught;
 use tokio::task::{unconstrained, yield_now};
 
-use crate::lock::lock;
 use crate::prefetch::Region;
 
 /// Maximum number of replicas that a round takes from one queue. It bounds the time that frames and log writes wait for the round's end.

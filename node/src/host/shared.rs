@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::task::Waker;
 use std::time::Duration;
 
+use consensus_api::internal::lock;
 use consensus_api::{Clock, Frame, GroupId, Lane, NodeId, Prng, SendError, Time, Timing, Transport};
 use tokio::sync::Notify;
 
@@ -16,7 +17,6 @@ use crate::host::link::{Link, Signal};
 use crate::host::mailbox::Mailboxes;
 use crate::host::outbox::Outbox;
 use crate::host::scheduler::Scheduler;
-use crate::lock::lock;
 use crate::pool::Pools;
 
 /// The state that a host's task shares with the drivers of its groups.

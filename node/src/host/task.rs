@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use consensus_api::internal::lock;
 use consensus_api::mutation::mutated;
 use consensus_api::{Frame, GroupId, NodeId, Time, TransportEvent};
 use futures::FutureExt;
@@ -18,7 +19,6 @@ use crate::host::host_state::HostState;
 use crate::host::link::{LinkAction, LinkState, Signal};
 use crate::host::mailbox::{Mailboxes, Notices, in_order};
 use crate::host::scheduler::after_round;
-use crate::lock::lock;
 use crate::timer::DriverTimer;
 
 /// Maximum number of transport events per poll.

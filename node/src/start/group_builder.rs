@@ -4,6 +4,7 @@ use std::any::Any;
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
 
+use consensus_api::internal::lock;
 use consensus_api::{Engine, GroupId, Lineage, NodeId, StartError, StateMachine, StorageError};
 use replica::NodeConfig;
 
@@ -13,7 +14,6 @@ use crate::host::bundle::OVERHEAD_BYTES;
 use crate::host::group_setup::GroupSetup;
 use crate::host::group_transport::GroupRegistration;
 use crate::host::mailbox::Mailbox;
-use crate::lock::lock;
 use crate::start::builder::{Builder, check_members, random_u64};
 use crate::start::choice::Choice;
 use crate::worker::block_on::run_on_thread;

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::Waker;
 
+use consensus_api::internal::lock;
 use consensus_api::mutation::mutated;
 use consensus_api::{Batch, DiskSpace, StorageError, StoreId, WriteSeq};
 use futures::channel::oneshot;
@@ -13,7 +14,6 @@ use futures::task::AtomicWaker;
 use super::snapshots::{self, SnapshotDirectories};
 use crate::format::operation::{LogId, LogOp};
 use crate::log::{FileLog, NOT_ATTACHED};
-use crate::mutex::lock;
 
 /// State shared by a [`SharedFileLog`](crate::SharedFileLog) and its [`GroupLog`](crate::GroupLog)s.
 pub(super) struct SharedLog {

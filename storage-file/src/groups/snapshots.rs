@@ -7,6 +7,7 @@ use std::io;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use async_trait::async_trait;
+use consensus_api::internal::lock;
 use consensus_api::{
     GroupId, IncomingSnapshot, Index, SnapshotMark, SnapshotReader, SnapshotStorage, SnapshotWriter,
     StorageError, StoreId,
@@ -16,7 +17,6 @@ use futures::channel::oneshot;
 use super::shared_log::SharedLog;
 use crate::disk::Folder;
 use crate::format::operation::LogId;
-use crate::mutex::lock;
 use crate::snapshots::{self, DIRECTORY, FileSnapshots, SnapshotDirectory, directory_name};
 
 /// The [`SnapshotStorage`] of a group other than 0.

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use consensus_api::internal::lock;
+
 use super::stop::Stop;
 use super::{Target, usage};
 use crate::damage::Subject;
 use crate::format::identity;
-use crate::mutex::lock;
 
 /// Interval between the rounds of the monitor.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,9 +1,9 @@
 //! [`Stop`]: a signal that interrupts the sleep of background threads.
 
-use std::sync::{Condvar, Mutex, PoisonError};
+use std::sync::{Condvar, Mutex};
 use std::time::Duration;
 
-use crate::mutex::lock;
+use consensus_api::internal::{ignore_poison, lock};
 
 /// A flag that is set once, when the log is closed.
 #[derive(Default)]
@@ -25,7 +25,7 @@ impl Stop {
     /// Sleeps for `duration`. Returns `false` as soon as the flag is set.
     pub(super) fn sleep(&self, duration: Duration) -> bool {
         let woken = self.changed.wait_timeout_while(lock(&self.is_set), duration, |is_set| !*is_set);
-        let (is_set, _) = woken.unwrap_or_else(PoisonError::into_inner);
+        let (is_set, _) = ignore_poison(woken);
         !*is_set
     }
 }

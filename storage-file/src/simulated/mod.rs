@@ -15,9 +15,10 @@ mod names;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use consensus_api::Prng;
+use consensus_api::internal::lock;
 
 use crate::disk::{Folder, Volume};
 use contents::Contents;
@@ -183,7 +184,7 @@ impl SimulatedDisk {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     /// Counts an operation of a handle opened after `restarts` restarts, and applies `effect` unless a fault is planned. An operation

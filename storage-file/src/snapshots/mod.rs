@@ -26,6 +26,7 @@ use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use consensus_api::internal::lock;
 use consensus_api::mutation::mutated;
 use consensus_api::{
     Identity, IncomingSnapshot, Index, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, SnapshotReader,
@@ -38,7 +39,6 @@ use crate::format::identity;
 use crate::format::operation::LogId;
 use crate::format::segment::UNFINISHED;
 use crate::io_thread::IoThread;
-use crate::mutex::lock;
 use crate::shared::Shared;
 use crate::snapshots::block_guard::BlockGuard;
 use crate::snapshots::directory::open_group_0_directory;

@@ -1,13 +1,13 @@
 //! The queue of encoded batches between the submitting threads and the writer thread.
 
 use std::collections::VecDeque;
-use std::sync::{Condvar, Mutex, PoisonError};
+use std::sync::{Condvar, Mutex};
 use std::time::{Duration, Instant};
 
+use consensus_api::internal::{ignore_poison, lock};
 use consensus_api::{Batch, WriteSeq};
 
 use crate::format::operation::{LogOp, Seed};
-use crate::mutex::lock;
 use crate::write::write_group::WriteGroup;
 
 /// Approximate maximum size of a write group in bytes. Further batches go into the next group.
@@ -135,10 +135,8 @@ impl Queue {
                     state.writer = WriterState::Awake;
                     return WakeReason::Deadline;
                 }
-                Some(left) => {
-                    self.condvar.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0
-                }
-                None => self.condvar.wait(state).unwrap_or_else(PoisonError::into_inner),
+                Some(left) => ignore_poison(self.condvar.wait_timeout(state, left)).0,
+                None => ignore_poison(self.condvar.wait(state)),
             };
             state.writer = WriterState::Awake;
         }

@@ -5,9 +5,10 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::{Arc, Mutex};
 
+use consensus_api::internal::lock;
+
 use crate::disk::{File, Folder, is_full};
 use crate::format::segment::{self, UNFINISHED};
-use crate::mutex::lock;
 
 /// Maximum number of recycled files for a log with a single group.
 pub(crate) const RECYCLED_MAX: u64 = 4;

@@ -6,10 +6,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use consensus_api::StorageError;
+use consensus_api::internal::lock;
 use tracing::Span;
 
 use crate::io_thread::catch_panic;
-use crate::mutex::lock;
 use crate::shared::Shared;
 use crate::write::queue::{Queue, WakeReason};
 use crate::write::writer::{EndMarker, Writer};

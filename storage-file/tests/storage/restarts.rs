@@ -1,9 +1,10 @@
 //! Tests the cost of a start: it does not wait for preallocation, and leaves no extra files.
 
+use std::sync::Mutex;
 use std::sync::mpsc;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use consensus_api::internal::lock;
 use consensus_api::{Batch, Index, LogStorage};
 use quorate_storage_file::faulty::{FaultPlan, Operation};
 use quorate_storage_file::simulated::SimulatedDisk;
@@ -68,7 +69,7 @@ fn start_does_not_wait_for_preallocation() {
     let directory = with_listener(&disk, move |operation, name| {
         // Segment 2 is preallocated before the log opens. Block the preallocation of segment 3.
         if operation == Operation::Write && name == "0000000000000003.new" {
-            let _ = blocked.lock().unwrap_or_else(PoisonError::into_inner).recv();
+            let _ = lock(&blocked).recv();
         }
     });
     let (mut log, _) = open_in(directory, threaded_config()).unwrap();

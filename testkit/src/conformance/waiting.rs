@@ -2,10 +2,12 @@
 
 use std::future::Future;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
+
+use consensus_api::internal::lock;
 
 /// Time that a suite waits for an expected event.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
@@ -54,7 +56,7 @@ impl Ticker {
         let weak: Weak<_> = Arc::downgrade(&waker);
         thread::spawn(move || {
             while let Some(waker) = weak.upgrade() {
-                let waker = waker.lock().unwrap_or_else(PoisonError::into_inner).take();
+                let waker = lock(&waker).take();
                 waker.into_iter().for_each(Waker::wake);
                 thread::sleep(TICK);
             }
@@ -64,7 +66,7 @@ impl Ticker {
 
     /// Registers the current task to be woken at the next tick.
     pub(crate) fn register(&self, cx: &Context<'_>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(cx.waker().clone());
+        *lock(&self.0) = Some(cx.waker().clone());
     }
 }
 

@@ -3,9 +3,10 @@
 pub(crate) mod snapshots;
 mod transports;
 
+use consensus_api::internal::lock;
 use testkit::conformance::{self, Broken};
 
-use crate::conformance::reopenable_log::{Flaw, ReopenableLog, SharedDisk, lock};
+use crate::conformance::reopenable_log::{Flaw, ReopenableLog, SharedDisk};
 use snapshots::SnapshotFlaw;
 
 #[track_caller]

@@ -1,7 +1,7 @@
 //! Checks the synchronisation between threads with loom. `docs/dev/concurrency.md` describes the models.
 //!
 //! The modules `node`, `transport`, `client`, `coordination` and `etcd` include source files of those crates. The files are compiled
-//! against the doubles of `std`, `tokio` and `futures`. The re-exports below give the files the `crate::` paths that they import.
+//! against the doubles in `../doubles`. The re-exports below give the files the `crate::` paths that they import.
 
 /// Declares a value for each of loom's threads. Loom's threads would share a thread-local of the standard library.
 macro_rules! thread_local {
@@ -37,7 +37,6 @@ mod node {
         pub(crate) mod task;
         pub(crate) use crate::stubs::storage;
     }
-    pub(crate) mod lock;
     pub(crate) mod pool;
     pub(crate) mod prefetch;
     pub(crate) mod readiness;
@@ -89,13 +88,12 @@ mod etcd {
     pub(crate) mod watch_scheduler;
 }
 
-use consensus_api::mutation;
+use consensus_api::{internal as lock, mutation};
 use coordination::{
     command, condition, contents, event, history, key_range, key_value, lease_id, range_query, refusal,
     revision, transaction, watch,
 };
-use node::lock as mutex;
-use node::{handle, host, lock, pool, prefetch, readiness, timer, worker};
+use node::{handle, host, pool, prefetch, readiness, timer, worker};
 use stubs::{config, frame, hello};
 
 fn main() -> std::process::ExitCode {

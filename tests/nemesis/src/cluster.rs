@@ -9,11 +9,12 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Error, Result, anyhow, bail, ensure};
+use consensus_api::internal::lock;
 use quorate::storage::StoppedLog;
 use quorate_network::Network;
 use tests::process::{Process, kill_all};
@@ -66,11 +67,6 @@ pub(crate) struct Cluster {
     fault: Mutex<()>,
     /// A member has lost its disk and has no successor yet, so a further fault may leave no majority.
     pub(crate) is_degraded: AtomicBool,
-}
-
-/// Locks a mutex. A panic ends the run, so poisoning is ignored.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Returns the host of the network on which a member runs.

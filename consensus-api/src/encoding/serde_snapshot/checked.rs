@@ -3,7 +3,7 @@
 use std::any::{TypeId, type_name};
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use postcard::ser_flavors::Flavor;
 use serde::Serialize;
@@ -13,6 +13,7 @@ use crate::encoding::round_trip::fingerprint::fingerprint;
 use crate::encoding::round_trip::mismatch::{Mismatch, Stop, refusal};
 use crate::encoding::round_trip::schema::{Schema, UNCHECKED};
 use crate::encoding::round_trip::{Format, checker};
+use crate::poison::lock;
 use crate::{Failure, SerdeForm, SerdeSnapshot};
 
 /// A snapshot format of the state `S`, as listed in [`snapshot_with_serde!`](crate::snapshot_with_serde).
@@ -62,7 +63,7 @@ pub(super) fn register<S: Serialize + DeserializeOwned + 'static>() {
     let read_back =
         |mut bytes: &[u8]| fingerprint(&SerdeSnapshot::<S>::read_from(&mut bytes).ok()?, Format::Postcard);
     let reader = Reader { schema: Schema::of::<S>, read_back };
-    READERS.lock().unwrap_or_else(PoisonError::into_inner).insert(TypeId::of::<S>(), reader);
+    lock(&READERS).insert(TypeId::of::<S>(), reader);
 }
 
 impl<S: Serialize + DeserializeOwned + Send + 'static> SerdeSnapshot<S> {
@@ -76,7 +77,7 @@ impl<S: Serialize + DeserializeOwned + Send + 'static> SerdeSnapshot<S> {
 
 /// Writes `state` with postcard. If the schema check finds a mismatch, also verifies that the state round-trips.
 pub(super) fn write<S: Serialize + 'static>(state: S, out: &mut dyn Write) -> io::Result<()> {
-    let reader = READERS.lock().unwrap_or_else(PoisonError::into_inner).get(&TypeId::of::<S>()).copied();
+    let reader = lock(&READERS).get(&TypeId::of::<S>()).copied();
     let schema = reader.map_or(&UNCHECKED, |reader| (reader.schema)(Format::Postcard));
     let write = |out: &mut dyn Write| {
         let mut io_error = None;

@@ -2,8 +2,9 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
+use consensus_api::internal::lock;
 use futures::task::AtomicWaker;
 
 use crate::contents::Contents;
@@ -76,11 +77,6 @@ pub(super) struct PendingChanges {
     pub(super) queue: VecDeque<RevisionEvents>,
     /// If set, the watch must catch up from the history, starting at this revision. The queue stays empty meanwhile.
     pub(super) behind_from: Option<Revision>,
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Poisoning is harmless, because no panic leaves the state inconsistent.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Dispatcher {

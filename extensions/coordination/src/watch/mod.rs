@@ -9,13 +9,15 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use consensus_api::internal::lock;
+
 use crate::contents::Contents;
 use crate::event::Event;
 use crate::key_range::KeyRange;
 use crate::mutation::mutated;
 use crate::refusal::Refusal;
 use crate::revision::Revision;
-use crate::watch::dispatcher::{Dispatcher, Inbox, RevisionEvents, lock};
+use crate::watch::dispatcher::{Dispatcher, Inbox, RevisionEvents};
 use crate::watch::index::WatchId;
 
 /// Maximum number of matching revisions that a watch reads from the history per batch.

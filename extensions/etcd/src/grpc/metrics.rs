@@ -8,6 +8,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
 use bytes::Bytes;
+use consensus_api::internal::lock;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use hyper::{HeaderMap, Response};
 use node::internal::{Buckets, Exposition, Histogram};
@@ -16,7 +17,6 @@ use tonic::{Code, Status};
 
 use crate::grpc::methods::methods;
 use crate::grpc::traffic::{CountedStream, Traffic};
-use crate::metrics::lock;
 
 /// etcd's buckets for the duration of calls, in seconds.
 static HANDLING_BUCKETS: Buckets<11> =

@@ -8,8 +8,9 @@ use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
+use consensus_api::internal::lock;
 use quorate::offline::{NewMember, Survivor};
 use quorate_etcd::State;
 
@@ -35,7 +36,7 @@ impl LogReplay {
 
     /// Returns the state after the last entry. Blocks.
     pub(super) fn run(&self) -> Result<State, String> {
-        let scratch = self.scratch.lock().unwrap_or_else(PoisonError::into_inner);
+        let scratch = lock(&self.scratch);
         let state = replay(&self.log, &scratch).map_err(|error| error.to_string());
         let _ = fs::remove_dir_all(&*scratch);
         state

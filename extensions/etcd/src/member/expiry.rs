@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::mem;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
+use consensus_api::internal::lock;
 use coordination::{Command, LeaseId, LeaseTimer, Store};
 use tokio::time::Instant;
 
@@ -29,10 +30,6 @@ impl Default for Expiry {
     fn default() -> Self {
         Self { start: Instant::now(), leases: Mutex::default(), used_tokens: Mutex::default() }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn millis(duration: Duration) -> u64 {

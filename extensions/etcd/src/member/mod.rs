@@ -10,10 +10,11 @@ pub(crate) mod watch_scheduler;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use consensus_api::internal::lock;
 use coordination::{Contents, Done, KeyRange, Revision, Transaction, TransactionAnswer, Watches};
 use quorate::machine::Index;
 use quorate::{Error, Node, NodeId, ReadLevel, Status as NodeStatus};
@@ -186,7 +187,7 @@ impl Member {
 
     /// Locks the table of pending lock and campaign requests. The guard must be held only briefly.
     pub(crate) fn contenders(&self) -> MutexGuard<'_, HashMap<Bytes, Contender>> {
-        self.shared.contenders.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.shared.contenders)
     }
 
     pub(crate) fn log_replay(&self) -> &OnceLock<LogReplay> {

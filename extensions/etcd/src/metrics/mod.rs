@@ -6,8 +6,9 @@ mod disk;
 mod peers;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
+use consensus_api::internal::lock;
 use node::internal::{Exposition, Histogram};
 use quorate::storage::LogStorage;
 use quorate::transport::Transport;
@@ -58,9 +59,4 @@ impl Meters {
         let peers = lock(&self.peers).clone();
         peers.render(page);
     }
-}
-
-/// Locks a measurement. Poisoning is harmless, because the values are only reported.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

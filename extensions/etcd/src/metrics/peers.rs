@@ -8,6 +8,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
 use consensus_api::StoreId;
+use consensus_api::internal::lock;
 use node::internal::{Buckets, Exposition, Histogram};
 use quorate::NodeId;
 use quorate::health::Findings;
@@ -15,8 +16,6 @@ use quorate::transport::{
     ConnectionState, Frame, Identity, Lane, PeerConnection, SendError, Transport, TransportError,
     TransportEvent,
 };
-
-use crate::metrics::lock;
 
 /// etcd's buckets for round trips, in seconds.
 static ROUND_TRIP_BUCKETS: Buckets<16> = Buckets::new([

@@ -5,9 +5,10 @@
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, ready};
 
+use consensus_api::internal::lock;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::codegen::StdError;
 
@@ -47,7 +48,7 @@ impl<I> BufferedStream<I> {
 
     /// Locks the buffer. Only the connection's task calls this, so the lock is uncontended.
     fn buffer(&self) -> MutexGuard<'_, Buffer<I>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

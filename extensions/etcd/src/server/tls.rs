@@ -5,9 +5,10 @@ mod peer;
 mod verifier;
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use consensus_api::health::Findings;
+use consensus_api::internal::lock;
 use credentials::tls::{Certificate, CertificateAudit, CertificateUsage, Source, common_name, read};
 use credentials::{ByteStream, RefusalLog, ReloadFailures};
 use quorate::transport::TransportError;
@@ -169,11 +170,6 @@ fn read_certificate(
     }
     audit.add_certificate(&certificate, &Source::from(file));
     Ok(certificate)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A panic cannot leave a value half-changed, so poisoning is ignored.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -14,10 +14,11 @@ pub(crate) mod session;
 use std::future::pending;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 
+use consensus_api::internal::lock;
 use credentials::internal::{Admission, ConnectionTasks, PortListener};
 use credentials::{ByteStream, RefusalLog};
 use quorate::Node;
@@ -77,7 +78,7 @@ pub(crate) struct LogThrottle(Mutex<Option<Instant>>);
 impl LogThrottle {
     /// Returns whether a line may be logged now. If so, starts a new interval.
     pub(crate) fn try_acquire(&self) -> bool {
-        let mut last_logged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_logged = lock(&self.0);
         let is_due = last_logged.is_none_or(|last_logged| last_logged.elapsed() >= LOG_INTERVAL);
         if is_due {
             *last_logged = Some(Instant::now());

@@ -6,10 +6,11 @@ mod recovery;
 mod replacement;
 
 use std::marker::PhantomData;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::{fmt, io, mem};
 
 use client::{ClientAccess, ClientListener, ClientListenerConfig, Incoming};
+use consensus_api::internal::lock;
 use consensus_api::{Clock, NodeId};
 use futures::future::join_all;
 use node::{Erased, Host};
@@ -53,7 +54,7 @@ struct Running {
 impl Running {
     fn abort(&self) -> Vec<JoinHandle<()>> {
         self.router.context.stop();
-        let tasks = mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        let tasks = mem::take(&mut *lock(&self.tasks));
         tasks.iter().for_each(JoinHandle::abort);
         tasks
     }

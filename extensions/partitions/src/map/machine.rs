@@ -2,8 +2,9 @@
 
 use std::io::Read;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
 
+use consensus_api::internal::ignore_poison;
 use consensus_api::{ApplyContext, Failure, SerdeSnapshot, StateMachine};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
@@ -42,12 +43,12 @@ struct Published {
 
 impl LatestMap {
     pub(crate) fn get(&self) -> Arc<Map> {
-        self.published.read().unwrap_or_else(PoisonError::into_inner).map.clone()
+        ignore_poison(self.published.read()).map.clone()
     }
 
     /// Returns the newest map, if this host's own log has reached that map.
     pub(crate) fn own(&self) -> Option<Arc<Map>> {
-        let published = self.published.read().unwrap_or_else(PoisonError::into_inner);
+        let published = ignore_poison(self.published.read());
         published.is_own.then(|| published.map.clone())
     }
 
@@ -72,7 +73,7 @@ impl LatestMap {
     }
 
     fn publish(&self, new: Published) {
-        let mut published = self.published.write().unwrap_or_else(PoisonError::into_inner);
+        let mut published = ignore_poison(self.published.write());
         let rank = |it: &Published| (it.map.epoch(), it.is_own);
         if new.map.epoch() > 0 && rank(&new) > rank(&published) {
             *published = new;
@@ -90,7 +91,7 @@ impl LatestMap {
     /// Restores an older map, as if no newer map had arrived.
     #[cfg(test)]
     pub(crate) fn rewind(&self, map: Arc<Map>) {
-        *self.published.write().unwrap_or_else(PoisonError::into_inner) = Published { map, is_own: false };
+        *ignore_poison(self.published.write()) = Published { map, is_own: false };
     }
 
     /// Returns a future that completes after any change that follows this call, however late it is first polled.

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
+use consensus_api::internal::lock;
 use consensus_api::{Clock, LogTime, NodeId, Time, Timer, WallInterval};
 
 use crate::map::Map;
@@ -27,7 +28,7 @@ impl ClusterClock {
 
     /// Records the wall clock of `host`, and forgets the hosts that `map` no longer has.
     pub(crate) fn record(&self, host: NodeId, wall: LogTime, map: &Map) {
-        let mut offsets = self.offsets_ms.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut offsets = lock(&self.offsets_ms);
         offsets.retain(|known, _| map.hosts().any(|member| member == *known));
         offsets.insert(host, i64::try_from(wall.0).unwrap_or(i64::MAX).saturating_sub(self.monotonic_ms()));
         let mut sorted: Vec<i64> = offsets.values().copied().collect();

@@ -1,9 +1,10 @@
 //! [`Sequences`]: numbers a remote client's commands, so that a partition recognizes a command that is sent again.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use consensus_api::LogTime;
+use consensus_api::internal::lock;
 
 use crate::mutation::mutated;
 use crate::shard::once::RequestId;
@@ -49,7 +50,7 @@ impl Sequences {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

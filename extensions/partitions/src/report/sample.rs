@@ -2,9 +2,9 @@
 //!
 //! A sample reads only published status and local state. It sends no message in any group, so quiescent groups stay quiescent.
 
-use std::sync::PoisonError;
 use std::time::Duration;
 
+use consensus_api::internal::ignore_poison;
 use consensus_api::{Generation, GroupId, Index, NodeId, Role};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -120,7 +120,7 @@ impl Procedure for Sample {
     async fn serve(self, router: &Router) -> Result<Page, Error> {
         let context = &*router.context;
         let mut replicas: Vec<(GroupId, ShardHandle)> = {
-            let all = context.replicas.read().unwrap_or_else(PoisonError::into_inner);
+            let all = ignore_poison(context.replicas.read());
             let page = all.range(self.first..).take(PAGE_REPLICAS_MAX + 1);
             page.map(|(group, replica)| (*group, replica.clone())).collect()
         };

@@ -13,9 +13,10 @@
 //! host on an empty disk learns the lineage. Both then resend their calls.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
+use consensus_api::internal::lock;
 use consensus_api::{Frame, Lineage, NodeId};
 
 use crate::map::Map;
@@ -153,7 +154,7 @@ impl IdentityCheck {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

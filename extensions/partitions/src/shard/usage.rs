@@ -1,9 +1,10 @@
 //! [`Usage`]: a replica's local counters of applied commands, and the last measurement of its size. Nothing here is replicated.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use consensus_api::Time;
+use consensus_api::internal::lock;
 
 /// Age after which any command makes a measurement stale. A small command may delete many keys.
 const MEASUREMENT_AGE_MAX: Duration = Duration::from_secs(60);
@@ -62,6 +63,6 @@ impl Usage {
     }
 
     fn lock(&self) -> MutexGuard<'_, (Totals, Option<Measurement>)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }

@@ -1,9 +1,10 @@
 //! [`BoundedClock`]: a clock whose error bound is reported by a time service.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use consensus_api::internal::lock;
 use consensus_api::{Clock, LogTime, Time, Timer, WallInterval};
 
 use crate::time::millis;
@@ -61,7 +62,7 @@ impl BoundedClock {
     }
 
     fn last_report(&self) -> MutexGuard<'_, Option<Report>> {
-        self.report.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.report)
     }
 }
 

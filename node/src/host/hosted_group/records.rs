@@ -1,6 +1,7 @@
 //! The methods of [`HostedGroup`] that publish a leader's quiescence record, and match a follower against such a record.
 
 use bytes::Bytes;
+use consensus_api::internal::lock;
 use consensus_api::mutation::mutated;
 use consensus_api::{Engine, EngineStatus, Generation, GroupId, Index, NodeId, Time};
 use replica::{Activity, Replica};
@@ -9,7 +10,6 @@ use crate::host::bundle::HEARTBEAT_BYTES_MAX;
 use crate::host::hosted_group::HostedGroup;
 use crate::host::link::{LinkState, QuiescenceRecord, Signal};
 use crate::host::shared::Peers;
-use crate::lock::lock;
 
 /// The generation and the commit index at which a leader is quiescent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -12,10 +12,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use consensus_api::StorageError;
+use consensus_api::internal::lock;
 
 use crate::disk::{File, Folder, is_out_of_files};
 use crate::io_thread::IoThread;
-use crate::mutex::lock;
 use crate::shared::Shared;
 use crate::write::recycled::Recycled;
 pub(crate) use allocation::{Allocation, adopt, prepare};

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
+use consensus_api::internal::lock;
 use consensus_api::{StorageError, StoreId};
 
 use super::Writer;
@@ -12,7 +13,6 @@ use crate::disk::{File, Folder};
 use crate::format::batch::{self, BatchHeader, HEADER_BYTES};
 use crate::format::copy_guard;
 use crate::format::segment::{self, Segment, SegmentHeader};
-use crate::mutex::lock;
 use crate::recovery;
 use crate::write::recycled::RECYCLED_MAX;
 use crate::write::spare;

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use consensus_api::internal::lock;
 use consensus_api::mutation::mutated;
 use consensus_api::{StorageError, StoreId, WriteSeq};
 
@@ -20,7 +21,6 @@ use crate::format::operation::Seed;
 use crate::format::segment::{self, Segment, SegmentHeader};
 use crate::index::logs::Logs;
 use crate::io_thread::IoThread;
-use crate::mutex::lock;
 use crate::recovery::LastSegment;
 use crate::recovery::contents::Contents;
 use crate::shared::Shared;

@@ -7,6 +7,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use consensus_api::internal::lock;
 use quorate::NodeId;
 use quorate::client::Secret;
 use quorate_partitions::{GroupReport, Map, Partition, PartitionsAdmin, RemotePartitions, Report};
@@ -15,7 +16,7 @@ use tokio::runtime::Runtime;
 
 use super::{CHANGE_TIMEOUT, Change, Operator, oldest_and_successor, random_member, runtime};
 use crate::cluster::{
-    CLIENT_PORT, Cluster, CommandLine, PEER_PORT, SECRET_FILE, TIMEOUT, address, address_list, data, lock,
+    CLIENT_PORT, Cluster, CommandLine, PEER_PORT, SECRET_FILE, TIMEOUT, address, address_list, data,
 };
 use crate::options::{Engine, Options};
 

@@ -7,11 +7,12 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
 use anyhow::{Context, Result, anyhow};
+use consensus_api::internal::lock;
 use testkit::Random;
 
 use super::store::{Action, Failure, Step, Store, is_read_only};
 use super::{Client, Successes, key_name};
-use crate::cluster::{Cluster, lock};
+use crate::cluster::Cluster;
 use crate::systems::System;
 
 /// The number of keys that are in use at a time.

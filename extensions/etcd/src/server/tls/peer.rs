@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use consensus_api::health::Findings;
+use consensus_api::internal::lock;
 use credentials::tls::{CertificateAudit, CertificateUsage, Source, caller};
 use credentials::{ByteStream, RefusalLog};
 use quorate::transport::TransportError;
@@ -13,7 +14,7 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::verifier::{self, Verifier};
-use super::{HANDSHAKE, TlsConfig, lock, read_certificate};
+use super::{HANDSHAKE, TlsConfig, read_certificate};
 
 /// The ALPN protocol of the transport's own TLS, so that members with either implementation connect.
 const PROTOCOL: &[u8] = b"quorate";

@@ -1,9 +1,10 @@
 //! [`Feed`]: turns a watch on the store into responses for one or more watchers.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 
+use consensus_api::internal::lock;
 use coordination::{Event, KeyRange, Refusal, Revision, Watch};
 use futures::future::{AbortHandle, Abortable, Pending, abortable, pending};
 use futures::{FutureExt, Stream};
@@ -76,11 +77,6 @@ pub(super) enum FeedUpdate {
     Changes(Revision, Vec<ResponseBatch>),
     /// The next changes are lost, because the store was compacted up to this revision. The feed's watchers must be cancelled.
     Compacted(Revision),
-}
-
-/// Locks the watch. Only the stream's task calls this, so the lock is uncontended.
-fn lock(watch: &Mutex<Watch>) -> MutexGuard<'_, Watch> {
-    watch.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Feed {

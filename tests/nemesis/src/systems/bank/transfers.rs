@@ -6,11 +6,12 @@ use std::sync::{Mutex, OnceLock};
 use std::time::Instant;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use consensus_api::internal::lock;
 use quorate_partitions::KeyRange;
 use quorate_transactions::{Error, Table, Tablet, Transaction, TransactionName};
 
 use super::ledger::{ACCOUNTS, Audit, Ledger, OPENING_BALANCE, TELLERS, Transfer};
-use crate::cluster::{Cluster, lock};
+use crate::cluster::Cluster;
 use crate::systems::partitions::Hosts;
 use crate::workloads::{Client, Successes, Verdict, Workload};
 

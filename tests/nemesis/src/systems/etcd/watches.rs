@@ -6,10 +6,11 @@ use std::sync::Mutex;
 
 use anyhow::{Context, Result, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use consensus_api::internal::lock;
 use serde_json::{Value, json};
 
 use super::{Gateway, number};
-use crate::cluster::{Cluster, lock};
+use crate::cluster::Cluster;
 use crate::systems::random_member;
 use crate::workloads::store::REQUEST_TIMEOUT;
 use crate::workloads::{Client, Successes, Verdict, Workload};

@@ -5,11 +5,12 @@ use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use anyhow::{Context, Result, bail, ensure};
+use consensus_api::internal::lock;
 use replicated_sqlite::{Command, Statement, Value};
 
 use super::webhook::Webhook;
 use super::{Connector, FEED_PORT, Session, files};
-use crate::cluster::{Cluster, TIMEOUT, address, lock};
+use crate::cluster::{Cluster, TIMEOUT, address};
 use crate::http;
 use crate::systems::random_member;
 use crate::workloads::store::REQUEST_TIMEOUT;

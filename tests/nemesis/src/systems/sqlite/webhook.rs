@@ -7,8 +7,9 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 
 use anyhow::{Context, Result, ensure};
+use consensus_api::internal::lock;
 
-use crate::cluster::{CLIENT_HOST, host_address, lock};
+use crate::cluster::{CLIENT_HOST, host_address};
 use crate::workloads::store::REQUEST_TIMEOUT;
 
 /// The idempotency key and the body of a call.
