@@ -5,3 +5,4 @@ pub use crate::dedup::table::DedupTable;
 pub use crate::retry::backoff::{Backoff, BackoffUnit};
 pub use crate::retry::failures::{FailureKind, Failures, RetryError, RetrySafety};
 pub use crate::retry::policy::Retry;
+pub use crate::poison::{ignore_poison, lock};

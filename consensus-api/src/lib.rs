@@ -99,6 +99,7 @@ mod membership;
 #[doc(hidden)]
 pub mod mutation;
 mod options;
+mod poison;
 mod primitives;
 pub mod quorum;
 pub mod record;

@@ -54,8 +54,9 @@ mod driver;
 mod fixtures;
 mod handle;
 mod host;
+#[doc(hidden)]
+pub mod internal;
 mod local_network;
-mod lock;
 pub mod low_level;
 mod memory_log;
 mod metrics;
@@ -65,6 +66,10 @@ mod prefetch;
 mod readiness;
 mod shared_memory_log;
 mod start;
+#[cfg(all(test, target_os = "linux"))]
+#[allow(unreachable_pub, reason = "shared with other crates")]
+#[path = "../../tests/support/strace.rs"]
+mod strace;
 mod system_clock;
 mod timer;
 mod worker;

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::fmt::Display;
 use std::io;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use consensus_api::internal::lock;
 use consensus_api::{Identity, Incarnation, NodeId, PeerRefusal, StoreId, TransportEvent};
 use credentials::{LogThrottle, printable};
 use tokio::sync::watch;
@@ -26,7 +27,6 @@ use crate::security::Security;
 /// Maximum number of throttled subjects for peers. Unknown nodes have a separate limit, because anyone can forge node IDs.
 const REPORTS_OF_PEERS_MAX: usize = 4096;
 const REPORTS_OF_OTHERS_MAX: usize = 256;
-const REPORTS_OF_LISTENER_MAX: usize = 8;
 /// Timeout of the liveness probe of a peer's old process. A member that has moved from a dead machine is delayed by this duration.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Minimum interval between 2 events about unknown peers. It applies to all peers together.
@@ -55,8 +55,6 @@ struct State {
     refusals_of_others: LogThrottle<(NodeId, u8)>,
     /// Inbound connections that were closed before a hello, by source address and cause.
     callers: LogThrottle<(Option<IpAddr>, &'static str)>,
-    /// Problems of the listener that no single caller causes.
-    listener: LogThrottle<&'static str>,
     /// Closed connections of peers, by cause.
     closings: LogThrottle<(NodeId, &'static str)>,
     /// Peers whose process was admitted again after another process had replaced it.
@@ -87,7 +85,6 @@ impl Registry {
             refusals: LogThrottle::new(REPORTS_OF_PEERS_MAX),
             refusals_of_others: LogThrottle::new(REPORTS_OF_OTHERS_MAX),
             callers: LogThrottle::new(REPORTS_OF_OTHERS_MAX),
-            listener: LogThrottle::new(REPORTS_OF_LISTENER_MAX),
             closings: LogThrottle::new(REPORTS_OF_PEERS_MAX),
             readmissions: LogThrottle::new(REPORTS_OF_PEERS_MAX),
             processes: HashMap::new(),
@@ -243,16 +240,6 @@ impl Registry {
         }
     }
 
-    /// Logs a listener error that no single connection causes. Throttled per cause.
-    pub(crate) fn log_listener_error(&self, cause: &'static str, reason: &dyn Display) {
-        let report = self.state().listener.may_log(cause);
-        if let Some(withheld) = report {
-            warn!(%reason, withheld, "listener error");
-        } else {
-            debug!(%reason, "listener error");
-        }
-    }
-
     /// Reports the refusal of an unidentified connection to the node. Throttled per source address and cause.
     pub(crate) fn report_unidentified_refusal(&self, address: Caller, cause: &'static str, reason: &str) {
         let reason = printable(reason);
@@ -322,7 +309,6 @@ impl Registry {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // A panic cannot leave the state half-changed, so poisoning is ignored.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }

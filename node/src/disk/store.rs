@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use consensus_api::database::{FIRST_RECORD_KEY, Records, Transaction};
+use consensus_api::internal::lock;
 use consensus_api::{Failure, Index};
 use replica::{Digesting, REPLACE_NODE};
 
 use crate::disk::archive::{ARCHIVE_MAGIC, Archive, CHECKPOINT_MAGIC, MAGIC_BYTES, Unpacker};
 use crate::disk::directory::{self, OwnedDirectory};
 use crate::disk::{ApplyBatch, DiskError, DiskStateMachine, OnDisk};
-use crate::lock::lock;
 
 /// The key of the record that every database has from its creation on: 1 byte, and then the digest of the initial files, if any.
 const ORIGIN_KEY: u32 = 0;
@@ -191,8 +191,8 @@ impl<D: DiskStateMachine> Files<D> {
             }
         }
         drop(database);
-        directory::sync_directory(staged)?;
-        directory::rename(staged, &directory::database(&self.root, number))?;
+        durable::sync_directory(staged)?;
+        durable::rename(staged, &directory::database(&self.root, number))?;
         let Some(installed) = self.open(number)? else {
             return Err(format!(
                 "the database in {} lacks the node's records after a rename; keep all its files in the directory that the opening function gets",
