@@ -11,4 +11,6 @@ pub(crate) mod permission;
 pub(crate) mod reloadable;
 pub(crate) mod status;
 pub(crate) mod stream;
+#[cfg(test)]
+mod tests;
 pub(crate) mod wire;

@@ -255,6 +255,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::protocol::tests::hex;
 
     fn full() -> Status {
         let refusal = PeerRefusal { kind: PeerRefusalKind::OutOfReach, reason: "no such host".into() };
@@ -292,6 +293,45 @@ mod tests {
             notes: vec!["a warning".to_owned()],
             stopped: Some("its disk is full".into()),
         }
+    }
+
+    /// The encoding of [`full`], with a line for each group of fields.
+    const GOLDEN: &str = "
+        0100000000000000 04000000 72616674 06000000 6c6561646572
+        0700000000000000 0100000000000000 01 0100000000000000
+        0c00000000000000 0b00000000000000 0a00000000000000 0900000000000000
+        29000000 01 03000000 0100000000000000 0200000000000000 0300000000000000 00000000 00000000 00000000
+        01000000 0200000000000000 0b00000000000000 0d00000000000000 2c01000000000000 01
+        02000000
+            0200000000000000 11000000 6e6f64652e6578616d706c653a37303030 04000000 6f70656e 01 00
+            0300000000000000 11000000 6e6f64652e6578616d706c653a37303030 06000000 636c6f736564 00
+            01 0c 0c000000 6e6f207375636820686f7374
+        01000000 0300000000000000 01000000000000000000000000000000 02000000000000000000000000000000
+        01 0800000000000000 0200000000000000
+        01000000 09000000 61207761726e696e67
+        01 10000000 697473206469736b2069732066756c6c";
+
+    #[test]
+    fn status_matches_golden_bytes_and_ignores_further_bytes() {
+        assert_eq!(encode(&full(), None, None), hex(GOLDEN));
+        let id = Some(ClusterId([7; 16]));
+        let mut placement = PlacementStatus::default();
+        placement.reason = Some(node::PlacementReason::Zone);
+        let digits = format!("{GOLDEN} 07070707070707070707070707070707 02 00");
+        assert_eq!(encode(&full(), id, Some(placement)), hex(&digits));
+        let longer = hex(&format!("{digits} ff"));
+        assert_eq!(decode(longer.clone()), Ok(full()));
+        assert_eq!(decode_cluster_id(longer.clone()), Ok(id));
+        assert_eq!(decode_placement(longer), Ok(Some(placement)));
+    }
+
+    /// A later release may add states of connections and kinds of refusals.
+    #[test]
+    fn status_with_unknown_state_and_refusal_kind_decodes() {
+        let digits = GOLDEN.replace("636c6f736564", "787878787878").replace("01 0c ", "01 ff ");
+        let connection = decode(hex(&digits)).unwrap().connections.remove(1);
+        assert_eq!(connection.reach, ConnectionState::Untried);
+        assert_eq!(connection.refusal.unwrap().kind, PeerRefusalKind::Other);
     }
 
     #[test]

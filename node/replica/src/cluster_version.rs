@@ -182,9 +182,18 @@ mod tests {
     use consensus_api::{LogTime, ProposalId, SessionOp};
 
     use super::*;
+    use crate::fixtures::hex;
 
     fn version(core: u32, machine: u32) -> ClusterVersion {
         ClusterVersion { core, machine }
+    }
+
+    #[test]
+    fn agreement_matches_golden_bytes() {
+        let id = ClusterId([3; 16]);
+        assert_eq!(version(0, 7).agreement(id), hex("09000000 04 00000000 07000000"));
+        let expected = "19000000 04 01000000 07000000 03030303030303030303030303030303";
+        assert_eq!(version(1, 7).agreement(id), hex(expected));
     }
 
     #[test]

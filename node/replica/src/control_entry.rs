@@ -100,3 +100,26 @@ pub(crate) fn get_bytes(from: &mut Bytes) -> Result<Bytes, TryGetError> {
         Ok(from.split_to(requested))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::hex;
+
+    #[test]
+    fn timer_entry_matches_golden_bytes() {
+        let timer = PendingTimer { due: LogTime(9), command: Ok("x".into()), last_fired: Index(1) };
+        let expected = "1e000000 02 0000000000000000 01000000 0500000000000000 0900000000000000 78";
+        assert_eq!(timer.entry_body(Index(5)), Some(hex(expected)));
+    }
+
+    #[test]
+    fn announcement_matches_golden_bytes_and_ignores_further_bytes() {
+        let labels = Labels::from([("a".to_owned(), "bc".to_owned())]);
+        let announcement = Announcement { membership: Membership::default(), labels };
+        let fields = "11000000 01 00000000 00000000 00000000 00000000 01000000 01000000 61 02000000 6263";
+        let expected = format!("31000000 03 0000000000000000 02000000 {fields}");
+        assert_eq!(announcement.entry_body(), Some(hex(&expected)));
+        assert_eq!(Announcement::decode(hex(&format!("{fields} ff"))), Some(announcement));
+    }
+}

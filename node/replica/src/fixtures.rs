@@ -12,6 +12,13 @@ pub(crate) fn identity() -> Identity {
     Identity { cluster, node: NodeId(1), engine, store: StoreId(1), incarnation: Incarnation(1) }
 }
 
+/// Returns the bytes that `digits` lists in hexadecimal notation, with any whitespace.
+pub(crate) fn hex(digits: &str) -> Bytes {
+    let digits: String = digits.split_whitespace().collect();
+    let starts = (0..digits.len()).step_by(2);
+    starts.map(|at| u8::from_str_radix(&digits[at..at + 2], 16).expect("two digits")).collect()
+}
+
 pub(crate) fn voters(ids: &[u64]) -> Membership {
     Membership::of_voters(ids.iter().copied().map(NodeId)).expect("distinct voters")
 }

@@ -250,5 +250,8 @@ mod tests {
         ];
         assert_eq!(encoded(&items), expected.concat());
         assert_eq!(encoded(&items[..1]).len(), frame.len() + OVERHEAD_BYTES);
+        let mut last = BytesMut::new();
+        put_last_frame(GroupId(7), &frame.head, &mut last);
+        assert_eq!(last[..], *b"\x02\x07\0\0\0\x01\0\0\0h");
     }
 }

@@ -139,3 +139,21 @@ impl AnyApplier {
         self.executor(transaction).pass_members(at, &members, version)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::hex;
+
+    #[test]
+    fn control_state_matches_golden_bytes() {
+        let labels = Labels::from([("a".to_owned(), "bc".to_owned())]);
+        let state = ControlState { last_fired: Index(5), labels: [(NodeId(2), labels)].into() };
+        let mut expected =
+            hex("0500000000000000 01000000 0200000000000000 01000000 01000000 61 02000000 6263");
+        let mut out = Vec::new();
+        state.encode(&mut out);
+        assert_eq!(out, expected);
+        assert_eq!(ControlState::decode(&mut expected), Ok(state));
+    }
+}

@@ -14,3 +14,15 @@ pub(crate) fn encode(index: Index, digest: u64) -> Bytes {
 pub(crate) fn decode(mut body: Bytes) -> Result<(Index, u64), TryGetError> {
     Ok((Index(body.try_get_u64_le()?), body.try_get_u64_le()?))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::hex;
+
+    #[test]
+    fn digest_matches_golden_bytes_and_ignores_further_bytes() {
+        assert_eq!(encode(Index(5), 7), hex("0500000000000000 0700000000000000"));
+        assert_eq!(decode(hex("0500000000000000 0700000000000000 ff")), Ok((Index(5), 7)));
+    }
+}

@@ -56,6 +56,8 @@ mod tests {
         );
         assert_eq!(Hello::decode(bytes.clone().into()), Ok(Some(hello)));
         assert_eq!(Hello::decode(Attachment::default()), Ok(None));
+        let longer = bytes::Bytes::from([&bytes[..], b"x"].concat());
+        assert_eq!(Hello::decode(longer.into()), Ok(Some(hello)));
         assert!((1..bytes.len()).all(|len| Hello::decode(bytes.slice(..len).into()).is_err()));
     }
 }

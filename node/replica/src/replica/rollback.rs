@@ -290,3 +290,17 @@ fn rollback_remedy(node: NodeId) -> String {
         "use the disk with its newest state, or remove node {node}, empty its data directory and add it again"
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::hex;
+
+    #[test]
+    fn states_decode_from_golden_bytes_with_further_bytes() {
+        let state = DurableState::new(Generation::new(7, NodeId(2)), Index(5));
+        let body = hex("0700000000000000 0200000000000000 0500000000000000 ff");
+        assert_eq!(decode_states(body.clone()), Some([state]));
+        assert_eq!(decode_states::<2>(body), None);
+    }
+}

@@ -5,6 +5,7 @@ use std::time::Duration;
 use consensus_api::{Entry, EntryKind, LogTime, PROTOCOL_VERSION, ProposalId, Time, record};
 
 use super::*;
+use crate::fixtures::hex;
 use crate::message::placement::{Rank, Report};
 use crate::placement_status::{LeaderMove, MoveReason, PlacementReason, PlacementStatus};
 
@@ -85,6 +86,7 @@ fn golden() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
         .chain(member_messages)
         .chain(to_reserved_stores)
         .chain(placement_messages())
+        .chain(placement_reasons())
         .collect()
 }
 
@@ -111,6 +113,33 @@ fn placement_messages() -> [(PeerMessage<TestMessage>, &'static str); 3] {
         ),
     ]
     .map(|(message, bytes)| (PeerMessage::Placement(message), bytes))
+}
+
+/// Returns placement messages with the reasons and optional fields that [`placement_messages`] lacks.
+fn placement_reasons() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
+    let generation = Generation::new(7, NodeId(2));
+    let status =
+        |reason| PlacementMessage::Status { generation, status: PlacementStatus { reason, last_move: None } };
+    let latency = PlacementReason::Latency { estimate: Duration::from_nanos(9) };
+    let last_move = Some(LeaderMove { from: NodeId(1), to: NodeId(2), generation, reason: MoveReason::Zone });
+    let messages = [
+        (status(None), "16 0700000000000000 0200000000000000 01 00 00"),
+        (status(Some(PlacementReason::Elected)), "16 0700000000000000 0200000000000000 01 01 00"),
+        (status(Some(PlacementReason::Zone)), "16 0700000000000000 0200000000000000 01 02 00"),
+        (status(Some(PlacementReason::Priority)), "16 0700000000000000 0200000000000000 01 03 00"),
+        (status(Some(latency)), "16 0700000000000000 0200000000000000 01 04 0900000000000000 00"),
+        (status(Some(PlacementReason::Operator)), "16 0700000000000000 0200000000000000 01 05 00"),
+        (
+            PlacementMessage::Transfer { generation, to: None, reason: MoveReason::Priority },
+            "16 0700000000000000 0200000000000000 02 00 0000000000000000 03",
+        ),
+        (
+            PlacementMessage::Report { generation, report: Report::default(), last_move },
+            "15 0700000000000000 0200000000000000 00 00 00 00
+             01 0100000000000000 0200000000000000 0700000000000000 0200000000000000 02 00000000",
+        ),
+    ];
+    messages.into_iter().map(|(message, bytes)| (PeerMessage::Placement(message), bytes)).collect()
 }
 
 fn admin_messages() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
@@ -238,6 +267,63 @@ fn encode_head(message: &PeerMessage<TestMessage>) -> Bytes {
 
 fn decode_head(head: Bytes) -> Result<(StoreId, PeerMessage<TestMessage>), MessageError> {
     PeerMessage::from_frame(Frame { head, body: Bytes::new() }).map(|(store, message, _)| (store, message))
+}
+
+/// Decodes a head that is given in hexadecimal digits, without the store ID.
+fn decode_digits(digits: &str) -> Result<PeerMessage<TestMessage>, MessageError> {
+    let (kind, fields) = digits.split_at(2);
+    let (_, message) = decode_head(hex(&format!("{kind} {STORE_BYTES} {fields}")))?;
+    Ok(message)
+}
+
+#[test]
+fn further_byte_is_rejected_unless_last_field_is_open_ended() {
+    for (message, _) in golden() {
+        let is_open_ended = matches!(
+            message,
+            PeerMessage::Engine(_)
+                | PeerMessage::PayloadSchema(_)
+                | PeerMessage::AdminRequestEnded { outcome: AdminOutcome::Refused(_), .. }
+                | PeerMessage::AdminRequest {
+                    request: AdminRequest::AddLearner { .. } | AdminRequest::SetAddress { .. },
+                    ..
+                }
+        );
+        let longer = [&encode_head(&message)[..], b"x"].concat();
+        assert_eq!(decode_head(longer.into()).is_ok(), is_open_ended, "{message:?}");
+    }
+}
+
+#[test]
+fn unusual_flags_and_unused_fields_are_accepted() {
+    let version = "0b 76657273696f6e206f66206e6f64653a 02 01000000 02000000";
+    let members = "01 00000000 00000000 00000000 00000000";
+    let read = "0800000000000000 0300000000000000";
+    for (unusual, usual) in [
+        (format!("04 {read} 03"), format!("04 {read} 01")),
+        (format!("05 {read} 03 0500000000000000"), format!("05 {read} 01 0500000000000000")),
+        (format!("05 {read} 00 0500000000000000"), format!("05 {read} 00 0000000000000000")),
+        (format!("{version} 030201ff 00000000"), format!("{version} 01000100 00000000")),
+        (format!("{ADMIN} 06 0500000000000000"), format!("{ADMIN} 06 0000000000000000")),
+        (format!("{ADMIN} 05 0500000000000000 {members}"), format!("{ADMIN} 05 0000000000000000 {members}")),
+    ] {
+        assert_eq!(decode_digits(&unusual).unwrap(), decode_digits(&usual).unwrap(), "{unusual}");
+    }
+}
+
+#[test]
+fn invalid_fields_are_rejected() {
+    for digits in [
+        "0d 0500000000000000 01 0500000000000000",
+        "0b 08000000000000000000000000000000 01 09000000000000000000000000000000",
+        "0b 08000000000000000000000000000000 04 05000000000000000100000000000000",
+        "0b 68656c6c6f206f6620636c7573746572 02 01000000000000000000000000000000",
+        "0b 737461746573206f662073746f72653a 01 00000000000000000000000000000000",
+        &format!("{ADMIN} 01 0500000000000000 ff"),
+        &format!("{ADMIN} 06 0500000000000000 32"),
+    ] {
+        assert!(decode_digits(digits).is_err(), "{digits}");
+    }
 }
 
 /// Release 0.1.0 treats a clock query as a lease read, and rejects it.

@@ -272,3 +272,14 @@ pub(crate) fn with_log_time(mut entry: Entry, time: LogTime) -> Entry {
     }
     entry
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::hex;
+
+    #[test]
+    fn time_tick_matches_golden_bytes() {
+        assert_eq!(time_tick(), hex("0d000000 03 0000000000000000 00000000"));
+    }
+}

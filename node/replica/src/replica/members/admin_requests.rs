@@ -337,6 +337,14 @@ mod tests {
         (requests, sequence, cx)
     }
 
+    /// Leaders of other releases read these bits.
+    #[test]
+    fn sequence_numbers_match_golden_values() {
+        let mut requests = AdminRequests::new();
+        assert_eq!(requests.next_sequence(false), 0x8000_0000_0000_0001);
+        assert_eq!(requests.next_sequence(true), 0xc000_0000_0000_0002);
+    }
+
     #[test]
     fn request_not_taken_is_retried_under_new_id() {
         let (mut requests, sequence, mut cx) = forwarded();
