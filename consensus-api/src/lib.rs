@@ -91,6 +91,8 @@ mod engine;
 mod engine_support;
 mod error;
 pub mod health;
+#[doc(hidden)]
+pub mod internal;
 mod log;
 mod membership;
 #[doc(hidden)]

@@ -2,6 +2,7 @@
 
 pub(crate) mod durable_state;
 pub(crate) mod event;
+pub(crate) mod field_encoding;
 pub(crate) mod invariants;
 pub(crate) mod wire;
 

@@ -13,3 +13,4 @@ mod session;
 mod simple_log;
 mod strategies;
 mod timing;
+mod wire;
