@@ -2,7 +2,6 @@
 //!
 //! A node stores the origin in the hard state of its log and in its snapshots. `docs/dev/store-identity.md` explains how members get it.
 
-pub(crate) mod hard_state;
 pub(crate) mod initial_state;
 
 use std::sync::{Arc, OnceLock};

@@ -12,9 +12,9 @@ use consensus_api::{
 use crate::config::NodeConfig;
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::{NodeMessage, PeerMessage};
-use crate::origin::hard_state::StoredOrigin;
 use crate::replica::outputs::{Action, OutgoingFrame};
 use crate::replica::quiescence::Activity;
+use crate::replica::stored_origin::StoredOrigin;
 use crate::replica::warnings::Warnings;
 
 /// The shared state that a replica passes to each of its parts.

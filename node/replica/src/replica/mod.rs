@@ -23,6 +23,7 @@ pub(crate) mod requests;
 mod rollback;
 mod scheduled;
 pub(crate) mod snapshot_transfer;
+pub(crate) mod stored_origin;
 mod timers;
 mod transport_events;
 pub(crate) mod warnings;

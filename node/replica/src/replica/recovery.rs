@@ -8,7 +8,6 @@ use consensus_api::{
 };
 
 use crate::config::NodeConfig;
-use crate::origin::hard_state::{StoredOrigin, is_rolled_back};
 use crate::replica::apply::Apply;
 use crate::replica::context::Context;
 use crate::replica::log::LogState;
@@ -21,6 +20,7 @@ use crate::replica::placement::Placement;
 use crate::replica::requests::Requests;
 use crate::replica::rollback::{RollbackGuard, rollback_error};
 use crate::replica::snapshot_transfer::SnapshotTransfers;
+use crate::replica::stored_origin::{StoredOrigin, is_rolled_back};
 use crate::replica::{Buffers, Replica};
 
 /// The inputs to [`Replica::new`] besides the recovered log. `O` is the type of the engine's options.

@@ -14,7 +14,7 @@ use self::entry_blocks::EntryBlocks;
 use self::write_pipeline::WritePipeline;
 use crate::config::NodeConfig;
 use crate::health::local::SlowSyncs;
-use crate::origin::hard_state::StoredOrigin;
+use crate::replica::stored_origin::StoredOrigin;
 
 /// The replica's view of its log. `M` is the engine's message type.
 #[derive(Debug)]
