@@ -9,8 +9,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, Bytes, TryGetError};
-use consensus_api::{ClusterId, Entry, EntryKind, Error, Failure, NodeId};
+use bytes::{Buf, Bytes, TryGetError};
+use consensus_api::{Error, Failure, NodeId, wire};
 
 /// The level of quorate's own replicated behaviour in this build. A change of that behaviour must raise the level, and must depend on the
 /// agreed version ([`Applier::cluster_version`](crate::Applier::cluster_version)).
@@ -81,47 +81,14 @@ impl ClusterVersion {
         }))
     }
 
-    /// Appends the encoding. Later releases may append more fields.
-    pub(crate) fn encode(self, out: &mut impl BufMut) {
-        out.put_u32_le(self.core);
-        out.put_u32_le(self.machine);
-    }
-
     /// Decodes the `u32` level and the `u32` state machine version.
     #[doc(hidden)]
     pub fn decode(from: &mut Bytes) -> Result<Self, TryGetError> {
         Ok(Self { core: from.try_get_u32_le()?, machine: from.try_get_u32_le()? })
     }
-
-    /// Returns the body of the entry that agrees on this version. The body is 1 command of a `Sessions` entry, in place of a `SessionOp`. A
-    /// member of release 0.1.0 gets that entry only if it is added or restarted after the agreement, and then stops with an error.
-    ///
-    /// `id` follows the version. A cluster without an ID adopts the ID in its first agreement entry.
-    #[doc(hidden)]
-    pub fn agreement(self, id: ClusterId) -> Bytes {
-        let mut command = vec![AGREEMENT];
-        self.encode(&mut command);
-        if self.has_cluster_ids() {
-            command.put_slice(&id.0);
-        }
-        [&(command.len() as u32).to_le_bytes()[..], &command].concat().into()
-    }
-
-    /// Returns the cluster ID in an [agreement entry](Self::agreed_in).
-    pub(crate) fn cluster_id_in(agreement: &Entry) -> Option<ClusterId> {
-        agreement.body.get(13..)?.first_chunk().copied().map(ClusterId)
-    }
-
-    /// Returns the version that `entry` agrees on, or `None` if it is not an agreement entry.
-    #[inline]
-    pub(crate) fn agreed_in(entry: &Entry) -> Option<Self> {
-        let agrees = entry.kind == EntryKind::Sessions && entry.body.get(4) == Some(&AGREEMENT);
-        agrees.then(|| Self::decode(&mut entry.body.slice(5..)).ok()).flatten()
-    }
 }
 
-/// The first byte of an agreement command. No `SessionOp` begins with this byte.
-const AGREEMENT: u8 = 4;
+wire!(ClusterVersion { core, machine });
 
 impl fmt::Display for ClusterVersion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -178,39 +145,10 @@ impl Upgrade {
 
 #[cfg(test)]
 mod tests {
-    use bytes::BytesMut;
-    use consensus_api::{LogTime, ProposalId, SessionOp};
-
     use super::*;
-    use crate::fixtures::hex;
 
     fn version(core: u32, machine: u32) -> ClusterVersion {
         ClusterVersion { core, machine }
-    }
-
-    #[test]
-    fn agreement_matches_golden_bytes() {
-        let id = ClusterId([3; 16]);
-        assert_eq!(version(0, 7).agreement(id), hex("09000000 04 00000000 07000000"));
-        let expected = "19000000 04 01000000 07000000 03030303030303030303030303030303";
-        assert_eq!(version(1, 7).agreement(id), hex(expected));
-    }
-
-    #[test]
-    fn agreed_in_session_entry_returns_none() {
-        let entry = |body| Entry::new(EntryKind::Sessions, 1, ProposalId::default(), LogTime::ZERO, body);
-        let agreement = entry(version(1, 7).agreement(ClusterId([3; 16])));
-        assert_eq!(ClusterVersion::cluster_id_in(&agreement), Some(ClusterId([3; 16])));
-        assert_eq!(ClusterVersion::agreed_in(&agreement), Some(version(1, 7)));
-        let mut command =
-            agreement.commands().next().expect("the entry has a command").expect("the command is complete");
-        let error = SessionOp::decode(&mut command).expect_err("release 0.1.0 cannot decode an agreement");
-        assert!(error.0.contains("unknown kind"), "{error}");
-        let mut body = BytesMut::new();
-        let op = SessionOp::Open { idle_max_ms: 5 };
-        consensus_api::Commands::push_in_session(&mut body, &op, &[]).expect("the command is small");
-        assert_eq!(ClusterVersion::agreed_in(&entry(body.freeze())), None);
-        assert_eq!(ClusterVersion::agreed_in(&entry(agreement.body.slice(..9))), None);
     }
 
     #[test]

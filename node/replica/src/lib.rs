@@ -27,6 +27,9 @@ mod control_entry;
 #[cfg(test)]
 mod fixtures;
 mod health;
+#[doc(hidden)]
+pub mod internal;
+mod legacy;
 mod message;
 mod origin;
 mod panics;
@@ -68,8 +71,10 @@ pub use {
     applier::initial_snapshot::{initial_version, write_initial_snapshot},
     applier::skipped::Skipped,
     config::FRAME_OVERHEAD_BYTES,
-    control_entry::{Announcement, NOOP_SESSION, PendingTimer, TIMER_SESSION},
+    control_entry::{Announcement, PendingTimer},
     health::text::{approximate, byte_size, sentence},
+    legacy::reserved_sessions::{NOOP_SESSION, TIMER_SESSION},
+    legacy::unique_session::UNIQUE_SESSION,
     message::admin_request::without_stores,
     origin::SharedOrigin,
     origin::initial_state::Digesting,
@@ -81,7 +86,7 @@ pub use {
     replica::requests::proposals::APPLY_BEHIND,
     replica::stored_origin::{StoredOrigin, outline_of_engine},
     replica::warnings::Warnings,
-    reply::{AnyReply, AnyResponse, ReplySink, UNIQUE_SESSION},
+    reply::{AnyReply, AnyResponse, ReplySink},
     snapshot_header::SnapshotHeader,
     status::{RUNTIME_GONE, SHUT_DOWN},
 };

@@ -6,8 +6,8 @@ pub(crate) mod initial_state;
 
 use std::sync::{Arc, OnceLock};
 
-use bytes::{Buf, BufMut, TryGetError};
-use consensus_api::{ClusterId, Identity, Index, Lineage, Membership};
+use consensus_api::internal::Optional;
+use consensus_api::{ClusterId, Identity, Index, Lineage, Membership, wire};
 use sha2::{Digest, Sha256};
 
 use crate::origin::initial_state::InitialState;
@@ -58,40 +58,12 @@ impl Origin {
         };
         if self.initial.as_ref().is_some_and(is_given) { Index(2) } else { Index(1) }
     }
-
-    /// Appends the encoding: 16 bytes of ID, then an optional [`InitialState`].
-    pub(crate) fn encode(&self, out: &mut impl BufMut) {
-        out.put_slice(&self.id.0);
-        put_option(self.initial.as_ref(), out, InitialState::encode);
-    }
-
-    pub(crate) fn decode<B: Buf>(from: &mut B) -> Result<Self, TryGetError> {
-        Ok(Self { id: ClusterId(get_array(from)?), initial: get_option(from, InitialState::decode)? })
-    }
 }
+
+wire!(Origin { id, initial as Optional });
 
 /// Returns the first 128 bits of a digest.
 pub(crate) fn truncated(sha: Sha256) -> [u8; 16] {
     let digest: [u8; 32] = sha.finalize().into();
     std::array::from_fn(|at| digest[at])
-}
-
-pub(crate) fn get_array(from: &mut impl Buf) -> Result<[u8; 16], TryGetError> {
-    let mut array = [0; 16];
-    from.try_copy_to_slice(&mut array).map(|()| array)
-}
-
-/// Appends 0 for `None`, or 1 and the value.
-pub(crate) fn put_option<T, B: BufMut>(value: Option<&T>, out: &mut B, put: fn(&T, &mut B)) {
-    out.put_u8(value.is_some().into());
-    if let Some(value) = value {
-        put(value, out);
-    }
-}
-
-pub(crate) fn get_option<T, B: Buf>(
-    from: &mut B,
-    get: fn(&mut B) -> Result<T, TryGetError>,
-) -> Result<Option<T>, TryGetError> {
-    if from.try_get_u8()? == 0 { Ok(None) } else { get(from).map(Some) }
 }

@@ -96,8 +96,3 @@ pub enum SessionAnswer {
     /// The session is closed.
     Closed,
 }
-
-/// The payload of a [`SessionOp::Open`](consensus_api::SessionOp::Open) that requests a session ID which is unique across clusters.
-/// Versions before 0.1.2 ignore it.
-#[doc(hidden)]
-pub const UNIQUE_SESSION: &[u8] = &[1];

@@ -10,8 +10,8 @@
 
 use std::io::{self, Read, Write};
 
-use bytes::Bytes;
-use consensus_api::{Failure, LogTime};
+use bytes::{Bytes, BytesMut};
+use consensus_api::{Failure, LogTime, Wire};
 
 use crate::cluster_version::ClusterVersion;
 use crate::origin::Origin;
@@ -58,10 +58,10 @@ impl SnapshotHeader {
         out.write_all(&format.to_le_bytes())?;
         out.write_all(&self.time.0.to_le_bytes())?;
         if format != WITH_SESSIONS {
-            let mut agreed = Vec::new();
-            self.version.encode(&mut agreed);
+            let mut agreed = BytesMut::new();
+            self.version.put(&mut agreed);
             if let Some(origin) = &self.origin {
-                origin.encode(&mut agreed);
+                origin.put(&mut agreed);
                 agreed.extend_from_slice(&self.extension);
             }
             out.write_all(&(agreed.len() as u32).to_le_bytes())?;
@@ -104,9 +104,9 @@ impl SnapshotHeader {
         from.take(len.into()).read_to_end(&mut agreed)?;
         let cut_short = |_| Failure("the agreed version in the snapshot is cut short".to_owned());
         let mut agreed = Bytes::from(agreed);
-        let version = ClusterVersion::decode(&mut agreed).map_err(cut_short)?;
+        let version = ClusterVersion::take(&mut agreed).map_err(cut_short)?;
         let has_origin = version.has_cluster_ids() && !agreed.is_empty();
-        let origin = has_origin.then(|| Origin::decode(&mut agreed)).transpose().map_err(cut_short)?;
+        let origin = has_origin.then(|| Origin::take(&mut agreed)).transpose().map_err(cut_short)?;
         Ok(Self { version, origin, extension: if has_origin { agreed } else { Bytes::new() }, ..self })
     }
 }

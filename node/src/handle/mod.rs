@@ -32,7 +32,8 @@ use bytes::Bytes;
 use consensus_api::{ClusterName, Error, Index, NodeId, Payload, SessionOp, StateMachine};
 use futures::FutureExt;
 use futures::future::{Either, ready, select};
-use replica::{NODE_STOPPED, NOOP_SESSION, ReadLevel, SessionAnswer, TIMER_SESSION, UNIQUE_SESSION};
+use replica::internal::{InternalRequest, SessionIdKind};
+use replica::{NODE_STOPPED, ReadLevel, SessionAnswer};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::RecvError;
 
@@ -135,7 +136,8 @@ impl<S: StateMachine, D> Node<S, D> {
         &self,
         idle_max_ms: u64,
     ) -> impl Future<Output = Result<(Index, SessionAnswer), Error>> + Send + use<S, D> {
-        let (op, bytes) = (SessionOp::Open { idle_max_ms }, Bytes::from_static(UNIQUE_SESSION));
+        let op = SessionOp::Open { idle_max_ms };
+        let bytes = Bytes::from_static(SessionIdKind::Unique.encode());
         let request = move |command, bytes| Request::propose_in_session(op, command, bytes, identity);
         self.submit(Ok(Encoded { bytes, ..Encoded::default() }), request, identity)
     }
@@ -157,8 +159,9 @@ impl<S: StateMachine, D> Node<S, D> {
         K: FnOnce(SessionAnswer) -> T + Send + 'static,
     {
         let checked = match op {
-            SessionOp::Command { session: TIMER_SESSION, .. } => {
-                Err(Error::SessionExpired { session: TIMER_SESSION })
+            // A client must not fire a timer.
+            SessionOp::Command { session, .. } if InternalRequest::decode(op).is_some() => {
+                Err(Error::SessionExpired { session })
             }
             SessionOp::Command { .. } => self.check(command),
             SessionOp::Open { .. } | SessionOp::Close { .. } => Ok(Encoded::default()),
@@ -174,7 +177,7 @@ impl<S: StateMachine, D> Node<S, D> {
     /// # Errors
     /// As [`propose`](Self::propose).
     pub fn propose_noop(&self, padding: Bytes) -> impl Future<Output = Result<(), Error>> + Send + use<S, D> {
-        let op = SessionOp::Close { session: NOOP_SESSION };
+        let op = InternalRequest::NoopWrite.encode();
         let request = move |padding, bytes| Request::propose_in_session(op, padding, bytes, drop);
         self.submit(self.check_size(padding).map(|bytes| Encoded { bytes, version: 0 }), request, drop)
     }

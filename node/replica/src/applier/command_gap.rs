@@ -13,7 +13,7 @@ pub(super) struct CommandGap {
 }
 
 /// Appends the position after the last command: `u64` index and `u32` offset. Earlier releases ignore these bytes.
-pub(super) fn put_commands_end(end: ChangePosition, out: &mut Vec<u8>) {
+pub(super) fn put_commands_end(end: ChangePosition, out: &mut impl BufMut) {
     out.put_u64_le(end.index.0);
     out.put_u32_le(end.offset);
 }

@@ -6,10 +6,10 @@
 use std::sync::Weak;
 
 use consensus_api::database::DigestFn;
-use consensus_api::{Entry, EntryKind, Failure, Index, SessionOp, Snapshot};
+use consensus_api::{Entry, Failure, Index, Snapshot};
 
 use crate::applier::{AnyApplier, catch_panic};
-use crate::control_entry::NOOP_SESSION;
+use crate::legacy::reserved_sessions::has_marker;
 use crate::origin::initial_state::Digesting;
 
 /// The random bytes that mark the log position of a comparison.
@@ -77,13 +77,4 @@ impl AnyApplier {
             Ok(u128::from_be_bytes(digest.finish()))
         }))
     }
-}
-
-/// Returns whether `entry` has the no-op write with `marker`.
-pub(super) fn has_marker(entry: &Entry, marker: &Marker) -> bool {
-    entry.kind == EntryKind::Sessions
-        && entry.commands().flatten().any(|mut command| {
-            matches!(SessionOp::decode(&mut command), Ok(SessionOp::Close { session: NOOP_SESSION }))
-                && *command == *marker
-        })
 }

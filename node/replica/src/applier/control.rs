@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use bytes::{Buf, BufMut, Bytes, TryGetError};
+use bytes::Bytes;
+use consensus_api::internal::{Map, Plain};
 use consensus_api::mutation::mutated;
-use consensus_api::{ApplyContext, Failure, Index, LogTime, Member, NodeId};
+use consensus_api::{ApplyContext, Failure, Index, LogTime, Member, NodeId, wire};
 
 use crate::applier::{AnyApplier, OpenTransaction, catch_panic};
-use crate::control_entry::{Announcement, Labels, PendingTimer, get_labels, put_labels};
+use crate::control_entry::{Announcement, Labels, LabelsEncoding, PendingTimer};
 
 /// The replicated state of timers and labels.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -18,24 +19,7 @@ pub(crate) struct ControlState {
     pub(crate) labels: BTreeMap<NodeId, Labels>,
 }
 
-impl ControlState {
-    /// Appends the encoding: `u64` index, `u32` count, and for each member a `u64` ID and its labels.
-    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        out.put_u64_le(self.last_fired.0);
-        out.put_u32_le(self.labels.len() as u32);
-        for (member, labels) in &self.labels {
-            out.put_u64_le(member.0);
-            put_labels(labels, out);
-        }
-    }
-
-    pub(crate) fn decode(from: &mut Bytes) -> Result<Self, TryGetError> {
-        let last_fired = Index(from.try_get_u64_le()?);
-        let labels =
-            (0..from.try_get_u32_le()?).map(|_| Ok((NodeId(from.try_get_u64_le()?), get_labels(from)?)));
-        Ok(Self { last_fired, labels: labels.collect::<Result<_, _>>()? })
-    }
-}
+wire!(ControlState { last_fired, labels as Map<Plain, LabelsEncoding> });
 
 impl AnyApplier {
     /// Returns the members with their labels as of the last applied entry, sorted by ID.
@@ -142,6 +126,9 @@ impl AnyApplier {
 
 #[cfg(test)]
 mod tests {
+    use bytes::BytesMut;
+    use consensus_api::Wire;
+
     use super::*;
     use crate::fixtures::hex;
 
@@ -151,9 +138,9 @@ mod tests {
         let state = ControlState { last_fired: Index(5), labels: [(NodeId(2), labels)].into() };
         let mut expected =
             hex("0500000000000000 01000000 0200000000000000 01000000 01000000 61 02000000 6263");
-        let mut out = Vec::new();
-        state.encode(&mut out);
+        let mut out = BytesMut::new();
+        state.put(&mut out);
         assert_eq!(out, expected);
-        assert_eq!(ControlState::decode(&mut expected), Ok(state));
+        assert_eq!(ControlState::take(&mut expected), Ok(state));
     }
 }

@@ -15,20 +15,20 @@ use std::fmt;
 use std::io::Read;
 use std::sync::Arc;
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{Buf, Bytes, BytesMut};
 use consensus_api::database::{CHECKPOINT_MAGIC, FIRST_RECORD_KEY, Records};
+use consensus_api::internal::{Encoding, Optional, WithLength};
 use consensus_api::mutation::mutated;
-use consensus_api::{ClusterId, Entry, Failure, Generation, Index, LogTime, Membership, SnapshotMark};
+use consensus_api::{ClusterId, Entry, Failure, Generation, Index, LogTime, Membership, SnapshotMark, Wire};
 
 use crate::applier::command_gap::{get_commands_end, put_commands_end};
-use crate::applier::comparison::has_marker;
 use crate::applier::control::ControlState;
 use crate::applier::machine::AnyDatabase;
 use crate::applier::sessions::{Limits, Sessions};
 use crate::applier::{AnyApplier, OpenTransaction, catch_panic};
 use crate::cluster_version::ClusterVersion;
-use crate::control_entry::{get_bytes, put_bytes};
-use crate::origin::{get_array, get_option, put_option};
+use crate::legacy::agreement::Agreement;
+use crate::legacy::reserved_sessions::has_marker;
 use crate::reply::{AnyReply, BoxedReply, ReplySink};
 use crate::snapshot_header::SnapshotHeader;
 
@@ -104,11 +104,11 @@ impl AnyApplier {
         let mut replies = Vec::with_capacity(entries.len());
         let markers = self.expected_markers();
         let share_transaction = |entry: &Entry, next: &Entry| {
-            ClusterVersion::agreed_in(next).is_none()
-                && !markers.iter().any(|marker| has_marker(entry, marker))
+            Agreement::in_entry(next).is_none() && !markers.iter().any(|marker| has_marker(entry, marker))
         };
         for entries in entries.chunk_by(share_transaction) {
-            let agreed = entries.first().and_then(ClusterVersion::agreed_in).unwrap_or_default();
+            let agreement = entries.first().and_then(Agreement::in_entry);
+            let agreed = agreement.map(|agreement| agreement.version).unwrap_or_default();
             self.in_transaction(self.version.highest(agreed), |applier, transaction| {
                 entries.iter().try_for_each(|entry| {
                     let mut of_entry = Vec::new();
@@ -177,11 +177,11 @@ impl AnyApplier {
                 (0..std::mem::take(&mut disk.journal_records)).map(|at| (JOURNAL_KEY + at, Vec::new())),
             );
         } else if has_changes {
-            let mut record = Vec::new();
-            put_bytes(&changes, &mut record);
+            let mut record = BytesMut::new();
+            Bytes::from(changes).put(&mut record);
             skipped.encode(&mut record);
             disk.journal_bytes += record.len();
-            records.push((JOURNAL_KEY + disk.journal_records, record));
+            records.push((JOURNAL_KEY + disk.journal_records, record.into()));
             disk.journal_records += 1;
         }
         let journal_records = disk.journal_records;
@@ -191,17 +191,18 @@ impl AnyApplier {
     }
 
     fn encode_progress(&self, journal_records: u32) -> Vec<u8> {
-        let mut out = vec![FORMAT];
-        out.put_u64_le(self.applied.0);
-        self.generation.encode(&mut out);
-        out.put_u64_le(self.time.0);
-        self.version.encode(&mut out);
-        put_option(self.machine_cluster.as_ref(), &mut out, |id, out| out.put_slice(&id.0));
-        out.put_u32_le(journal_records);
-        put_bytes(&self.membership.encode(), &mut out);
-        self.control.encode(&mut out);
+        let mut out = BytesMut::new();
+        FORMAT.put(&mut out);
+        self.applied.put(&mut out);
+        self.generation.put(&mut out);
+        self.time.put(&mut out);
+        self.version.put(&mut out);
+        <Optional>::put(&self.machine_cluster, &mut out);
+        journal_records.put(&mut out);
+        WithLength::put(&self.membership, &mut out);
+        self.control.put(&mut out);
         put_commands_end(self.commands_end, &mut out);
-        out
+        out.into()
     }
 
     /// Restores the applier from the records, if the database has any.
@@ -224,7 +225,7 @@ impl AnyApplier {
         for key in JOURNAL_KEY..JOURNAL_KEY.saturating_add(disk.journal_records) {
             let mut journal = record(key)?;
             disk.journal_bytes += journal.len();
-            let changes = get_bytes(&mut journal).ok();
+            let changes: Option<Bytes> = Wire::take(&mut journal).ok();
             changes.and_then(|changes| self.sessions.replay(changes)).ok_or_else(|| damaged(key))?;
             self.skipped.extend_from(&mut journal).map_err(|_| damaged(key))?;
         }
@@ -234,14 +235,14 @@ impl AnyApplier {
     /// Restores the fields of the progress record, and returns the number of journal records.
     fn decode_progress(&mut self, from: &mut Bytes) -> Option<u32> {
         from.try_get_u8().ok().filter(|format| *format == FORMAT)?;
-        self.applied = Index(from.try_get_u64_le().ok()?);
-        self.generation = Generation::decode(from).ok()?;
-        self.time = LogTime(from.try_get_u64_le().ok()?);
-        self.version = ClusterVersion::decode(from).ok()?;
-        self.machine_cluster = get_option(from, get_array).ok()?.map(ClusterId);
-        let journal_records = from.try_get_u32_le().ok()?;
-        self.membership = Membership::decode(&get_bytes(from).ok()?).ok()?;
-        self.control = ControlState::decode(from).ok()?;
+        self.applied = Index::take(from).ok()?;
+        self.generation = Generation::take(from).ok()?;
+        self.time = LogTime::take(from).ok()?;
+        self.version = ClusterVersion::take(from).ok()?;
+        self.machine_cluster = <Optional>::take(from).ok()?;
+        let journal_records = u32::take(from).ok()?;
+        self.membership = WithLength::take(from).ok()?;
+        self.control = ControlState::take(from).ok()?;
         self.commands_end = get_commands_end(from, self.applied);
         Some(journal_records)
     }

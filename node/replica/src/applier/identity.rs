@@ -3,19 +3,21 @@
 
 use std::io;
 
+use bytes::BytesMut;
 use consensus_api::mutation::mutated;
 use consensus_api::{
     ApplyContext, ClusterId, Entry, Failure, Generation, Index, LogTime, Membership, SessionId, Snapshot,
+    Wire,
 };
 use sha2::{Digest, Sha256};
 
 use crate::applier::command_gap::put_commands_end;
 use crate::applier::{AnyApplier, catch_panic};
 use crate::cluster_version::ClusterVersion;
+use crate::legacy::unique_session::SessionIdKind;
 use crate::message::state_checksum::StateChecksum;
 use crate::origin::initial_state::{Digesting, InitialState};
 use crate::origin::{Origin, SharedOrigin};
-use crate::reply::UNIQUE_SESSION;
 use crate::snapshot_header::SnapshotHeader;
 
 /// Bit that is set in the offset of a unique session ID. No command offset in an entry has this bit.
@@ -99,11 +101,11 @@ impl AnyApplier {
     pub(super) fn snapshot_header(&self) -> SnapshotHeader {
         let version = self.version_with_origin();
         let origin = self.origin.get().copied().filter(|_| version.has_cluster_ids());
-        let mut extension = Vec::new();
-        self.control.encode(&mut extension);
+        let mut extension = BytesMut::new();
+        self.control.put(&mut extension);
         self.skipped.encode(&mut extension);
         put_commands_end(self.commands_end, &mut extension);
-        let (extension, is_on_disk) = (extension.into(), self.disk.is_some());
+        let (extension, is_on_disk) = (extension.freeze(), self.disk.is_some());
         SnapshotHeader { origin, extension, is_on_disk, ..SnapshotHeader::new(self.time, version) }
     }
 
@@ -123,7 +125,8 @@ impl AnyApplier {
     /// A restored or rebuilt cluster uses the same log positions again. The incarnation of the proposing process is random, so it
     /// distinguishes the sessions of two clusters. All members must derive the same ID, so this needs the agreed version.
     pub(super) fn session_id(&self, entry: &Entry, at: ApplyContext, command: &[u8]) -> SessionId {
-        let mut is_unique = command == UNIQUE_SESSION && self.version.has_cluster_ids();
+        let mut is_unique =
+            SessionIdKind::decode(command) == SessionIdKind::Unique && self.version.has_cluster_ids();
         is_unique &= !mutated("node/session-id-is-a-position");
         if !is_unique {
             return at.into();

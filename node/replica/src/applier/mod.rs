@@ -25,7 +25,7 @@ use bytes::Bytes;
 use consensus_api::mutation::mutated;
 use consensus_api::{
     ApplyContext, ChangePosition, ClusterId, Entry, EntryKind, Error, Failure, Generation, Index, LogTime,
-    Membership, SessionOp, SnapshotMark, StateMachine,
+    Membership, SessionOp, SnapshotMark, StateMachine, Wire,
 };
 
 use crate::applier::command_gap::{CommandGap, get_commands_end};
@@ -41,7 +41,9 @@ use crate::applier::skipped::Skipped;
 pub use crate::applier::typed::Applier;
 use crate::applier::verification::Verifier;
 use crate::cluster_version::ClusterVersion;
-use crate::control_entry::{Announcement, LABELS_SESSION, TIMER_SESSION};
+use crate::control_entry::Announcement;
+use crate::legacy::agreement::Agreement;
+use crate::legacy::reserved_sessions::InternalRequest;
 use crate::origin::initial_state::Digesting;
 use crate::origin::{Origin, SharedOrigin};
 use crate::panics::caught;
@@ -212,15 +214,10 @@ impl AnyApplier {
             self.commands_end = ChangePosition { index: entry.index, offset: entry.count };
         }
         match entry.kind {
-            EntryKind::Sessions if ClusterVersion::agreed_in(entry).is_some() => {
-                self.apply_agreement(entry)?;
-                self.have_members_changed = true;
-                // The new version may be the first whose state machine wants the members.
-                if !self.control.labels.is_empty() {
-                    self.pass_members(at, transaction).map_err(|failure| apply_failure(at, &failure.0))?;
-                }
-            }
-            EntryKind::Sessions => self.apply_sessions(entry, transaction, replies)?,
+            EntryKind::Sessions => match Agreement::in_entry(entry) {
+                Some(agreement) => self.apply_agreement(at, agreement, transaction)?,
+                None => self.apply_sessions(entry, transaction, replies)?,
+            },
             EntryKind::Membership => {
                 self.membership =
                     Membership::decode(&entry.body).map_err(|error| Failure(error.to_string()))?;
@@ -242,15 +239,25 @@ impl AnyApplier {
     }
 
     /// Applies an agreement entry. Its version takes effect from the next entry on.
-    fn apply_agreement(&mut self, entry: &Entry) -> Result<(), Failure> {
-        let Some(version) = ClusterVersion::agreed_in(entry) else { return Ok(()) };
-        self.supported_version.check(version, &format!("entry {}", entry.index))?;
+    fn apply_agreement(
+        &mut self,
+        at: ApplyContext,
+        Agreement { version, cluster_id }: Agreement,
+        transaction: &mut OpenTransaction<'_>,
+    ) -> Result<(), Failure> {
+        self.supported_version.check(version, &format!("entry {}", at.index))?;
         self.version = self.version.highest(version);
-        if let Some(id) = ClusterVersion::cluster_id_in(entry) {
+        if let Some(id) = cluster_id {
             self.origin.get_or_init(|| Origin { id, initial: None });
         }
         self.store_cluster_id()?;
-        self.announce_version()
+        self.announce_version()?;
+        self.have_members_changed = true;
+        // The new version may be the first whose state machine wants the members.
+        if !self.control.labels.is_empty() {
+            self.pass_members(at, transaction).map_err(|failure| apply_failure(at, &failure.0))?;
+        }
+        Ok(())
     }
 
     /// Passes the agreed version to the state machine, unless it is 0, which every state machine starts with.
@@ -317,6 +324,9 @@ impl AnyApplier {
         transaction: &mut OpenTransaction<'_>,
     ) -> Result<Result<SessionAnswer, Error>, Failure> {
         let op = SessionOp::decode(&mut command).map_err(|error| Failure(error.to_string()))?;
+        if let Some(request) = InternalRequest::decode(op) {
+            return self.apply_internal(entry, at, request, command, transaction);
+        }
         let (session, sequence, acknowledged) = match op {
             SessionOp::Open { .. } if self.persisted.is_some() => {
                 return Ok(Err(Error::Refused { reason: NO_SESSIONS.to_owned() }));
@@ -327,35 +337,17 @@ impl AnyApplier {
                 return Ok(Ok(SessionAnswer::Opened(session)));
             }
             SessionOp::Close { session } => {
-                if session == LABELS_SESSION
-                    && self.version.has_cluster_ids()
-                    && let Some(announcement) = Announcement::decode(command)
-                {
-                    self.apply_announcement(at, entry.proposal.node, announcement, transaction)?;
-                }
                 self.sessions.close(session, at.time);
                 return Ok(Ok(SessionAnswer::Closed));
             }
             SessionOp::Command { session, sequence, acknowledged } => (session, sequence, acknowledged),
         };
-        let lookup = if session == TIMER_SESSION {
-            if self.fire_timer(at, Index(sequence), LogTime(acknowledged), command.clone(), transaction)? {
-                self.commands_end = ChangePosition::from(at).next();
-                return Ok(Ok(SessionAnswer::CarriedOut));
-            }
-            Lookup::Unknown
-        } else if self.is_persisted(at.index) {
+        let lookup = if self.is_persisted(at.index) {
             Lookup::Unknown
         } else {
             self.sessions.receive(session, sequence, acknowledged, at.time)
         };
-        let mut is_skipped = lookup != Lookup::New;
-        is_skipped &= !mutated("node/duplicates-not-recorded");
-        if is_skipped {
-            self.skipped.push(at.index, at.offset..at.offset + 1);
-        } else {
-            self.commands_end = ChangePosition::from(at).next();
-        }
+        self.record_position(at, lookup == Lookup::New);
         Ok(match lookup {
             Lookup::New => {
                 let bytes = self.executor(transaction).execute_in_session(at, command)?;
@@ -370,6 +362,50 @@ impl AnyApplier {
             Lookup::Refused(reason) => Err(Error::Refused { reason: reason.to_owned() }),
             Lookup::Unknown => Err(Error::SessionExpired { session }),
         })
+    }
+
+    /// Applies a request of a `Sessions` entry that belongs to no client session.
+    fn apply_internal(
+        &mut self,
+        entry: &Entry,
+        at: ApplyContext,
+        request: InternalRequest,
+        payload: Bytes,
+        transaction: &mut OpenTransaction<'_>,
+    ) -> Result<Result<SessionAnswer, Error>, Failure> {
+        match request {
+            InternalRequest::Timer { seen, due } => {
+                let has_fired = self.fire_timer(at, seen, due, payload, transaction)?;
+                self.record_position(at, has_fired);
+                if has_fired {
+                    return Ok(Ok(SessionAnswer::CarriedOut));
+                }
+                return Ok(Err(Error::SessionExpired { session: request.session() }));
+            }
+            InternalRequest::Announcement => {
+                if self.version.has_cluster_ids()
+                    && let Some(announcement) = Announcement::decode(payload)
+                {
+                    self.apply_announcement(at, entry.proposal.node, announcement, transaction)?;
+                }
+            }
+            InternalRequest::TimeTick | InternalRequest::NoopWrite => {}
+        }
+        // The close removes the expired sessions, which all releases must do at the same entry.
+        self.sessions.close(request.session(), at.time);
+        Ok(Ok(SessionAnswer::Closed))
+    }
+
+    /// Records for change streams whether the command at `at` is applied or skipped.
+    #[inline]
+    fn record_position(&mut self, at: ApplyContext, is_applied: bool) {
+        let mut is_skipped = !is_applied;
+        is_skipped &= !mutated("node/duplicates-not-recorded");
+        if is_skipped {
+            self.skipped.push(at.index, at.offset..at.offset + 1);
+        } else {
+            self.commands_end = ChangePosition::from(at).next();
+        }
     }
 
     /// Takes a snapshot like [`Applier::snapshot`].
@@ -495,9 +531,10 @@ impl Extension {
         let (mut control, mut skipped) = (ControlState::default(), Skipped::after(index));
         let mut from = header.extension.clone();
         if !from.is_empty() {
-            let cut_short = |_| Failure("the header of the snapshot is cut short".to_owned());
-            (control, skipped) = (ControlState::decode(&mut from).map_err(cut_short)?, Skipped::default());
-            skipped.extend_from(&mut from).map_err(cut_short)?;
+            let cut_short = || Failure("the header of the snapshot is cut short".to_owned());
+            control = ControlState::take(&mut from).map_err(|_| cut_short())?;
+            skipped = Skipped::default();
+            skipped.extend_from(&mut from).map_err(|_| cut_short())?;
         }
         Ok(Self { control, skipped, commands_end: get_commands_end(&mut from, index) })
     }

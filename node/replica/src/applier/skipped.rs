@@ -66,7 +66,7 @@ impl Skipped {
     }
 
     /// Appends the encoding: `u64` index, `u32` count, and for each run a `u64` index and 2 `u32` offsets.
-    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, out: &mut impl BufMut) {
         out.put_u64_le(self.known_after.0);
         out.put_u32_le(self.runs.len() as u32);
         for (index, offsets) in &self.runs {

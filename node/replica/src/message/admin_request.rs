@@ -4,12 +4,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::mutation::mutated;
 use consensus_api::{Index, Membership, MembershipError, MessageError, NodeId, StoreId};
 
-/// Bit that is set in the sequence number of every admin request, and of no proposal.
-pub(crate) const ADMIN: u64 = 1 << 63;
-/// Bit that is set in the sequence number of a forced admin request. A leader of an older release ignores it.
-pub(crate) const FORCED: u64 = 1 << 62;
-/// Sequence number of the leader's own request to record the members' addresses. No caller waits for it.
-pub(crate) const ADDRESSES: u64 = ADMIN | FORCED;
+use crate::legacy::forced_membership::RequestedMembership;
 
 /// An operator's request to change the membership or the leader. The leader applies each request to its current membership, so concurrent
 /// requests do not undo each other.
@@ -73,9 +68,6 @@ pub(crate) enum AdminOutcome {
     /// The request may or may not have taken effect.
     Unknown,
 }
-
-/// The effective index that marks a membership as forced. See [`AdminRequest::forced`].
-const FORCED_MARK: Index = Index(u64::MAX);
 
 const ADD_LEARNER: u8 = 1;
 const PROMOTE: u8 = 2;
@@ -145,21 +137,18 @@ impl AdminRequest {
         Ok(Some(changed))
     }
 
-    /// Returns a request that replaces the membership without a quorum check. Between the handle and the replica, the request is marked by
-    /// a reserved effective index. Callers cannot set that index, because only engines choose it.
+    /// Returns a request that replaces the membership without a quorum check.
     #[doc(hidden)]
     pub fn forced(membership: Membership) -> Result<Self, MembershipError> {
-        Ok(Self::Replace { membership: membership.with_effect_from([], FORCED_MARK)? })
+        let membership = RequestedMembership { membership, is_forced: true }.encode()?;
+        Ok(Self::Replace { membership })
     }
 
-    /// Removes the mark of a [forced](Self::forced) request. Returns the request, and whether it was forced.
+    /// Returns the request as it is sent to the leader, and whether it was [forced](Self::forced).
     pub(crate) fn split_forced(self) -> (Self, bool) {
-        match self {
-            Self::Replace { membership } if membership.effective_from() == Some(FORCED_MARK) => {
-                (Self::Replace { membership: membership.without_outgoing() }, true)
-            }
-            other => (other, false),
-        }
+        let Self::Replace { membership } = self else { return (self, false) };
+        let RequestedMembership { membership, is_forced } = RequestedMembership::decode(membership);
+        (Self::Replace { membership }, is_forced)
     }
 
     pub(crate) fn encode(&self, out: &mut BytesMut) {

@@ -1,10 +1,17 @@
 //! [`Hello`]: the handshake data that identifies a node's cluster.
 
-use bytes::{Buf, BufMut, BytesMut, TryGetError};
+use bytes::BytesMut;
+use consensus_api::internal::{Encoding, Optional};
+use consensus_api::{MessageError, Wire};
 
 use crate::message::attachment::Attachment;
+use crate::origin::Origin;
 use crate::origin::initial_state::InitialState;
-use crate::origin::{Origin, get_option, put_option};
+
+/// The bit of [`Hello::is_empty`] in the flags.
+const IS_EMPTY: u8 = 1;
+/// The bit of [`Hello::is_ready`] in the flags.
+const IS_READY: u8 = 2;
 
 /// The sender's cluster identity. It is attached to the messages about stores. Versions before 0.1.2 ignore the attachment and do not send
 /// it, so a missing hello identifies them.
@@ -22,19 +29,30 @@ pub(crate) struct Hello {
 impl Hello {
     /// Encodes the hello: 1 byte of flags, the optional origin, and the optional initial state.
     pub(crate) fn attachment(&self) -> Attachment {
+        let mut flags = 0;
+        if self.is_empty {
+            flags |= IS_EMPTY;
+        }
+        if self.is_ready {
+            flags |= IS_READY;
+        }
         let mut out = BytesMut::new();
-        out.put_u8(u8::from(self.is_empty) | u8::from(self.is_ready) << 1);
-        put_option(self.origin.as_ref(), &mut out, Origin::encode);
-        put_option(self.initial.as_ref(), &mut out, InitialState::encode);
+        flags.put(&mut out);
+        <Optional>::put(&self.origin, &mut out);
+        <Optional>::put(&self.initial, &mut out);
         out.freeze().into()
     }
 
     /// Decodes a hello, or returns `None` for an empty attachment. Later releases may append bytes.
-    pub(crate) fn decode(attachment: Attachment) -> Result<Option<Self>, TryGetError> {
+    pub(crate) fn decode(attachment: Attachment) -> Result<Option<Self>, MessageError> {
         let from = &mut attachment.into_bytes();
-        let Ok(flags) = from.try_get_u8() else { return Ok(None) };
-        let (origin, initial) = (get_option(from, Origin::decode)?, get_option(from, InitialState::decode)?);
-        Ok(Some(Self { origin, initial, is_empty: flags & 1 != 0, is_ready: flags & 2 != 0 }))
+        let Ok(flags) = u8::take(from) else { return Ok(None) };
+        Ok(Some(Self {
+            origin: <Optional>::take(from)?,
+            initial: <Optional>::take(from)?,
+            is_empty: flags & IS_EMPTY != 0,
+            is_ready: flags & IS_READY != 0,
+        }))
     }
 }
 

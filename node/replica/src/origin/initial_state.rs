@@ -2,11 +2,10 @@
 
 use std::io::{self, Read, Write};
 
-use bytes::{Buf, BufMut, TryGetError};
-use consensus_api::Index;
+use consensus_api::{Index, wire};
 use sha2::{Digest, Sha256};
 
-use crate::origin::{get_array, truncated};
+use crate::origin::truncated;
 
 /// A digest of the state that precedes a cluster's first entry. Initial members compare it during the bootstrap.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,18 +30,9 @@ impl InitialState {
         let is_same_snapshot = self.stored == other.stored && self.stored != [0; 16];
         self.index == other.index && (self.content == other.content || is_same_snapshot)
     }
-
-    /// Appends the encoding: `u64` index, and 16 bytes for each digest.
-    pub(crate) fn encode(&self, out: &mut impl BufMut) {
-        out.put_u64_le(self.index.0);
-        out.put_slice(&self.content);
-        out.put_slice(&self.stored);
-    }
-
-    pub(crate) fn decode(from: &mut impl Buf) -> Result<Self, TryGetError> {
-        Ok(Self { index: Index(from.try_get_u64_le()?), content: get_array(from)?, stored: get_array(from)? })
-    }
 }
+
+wire!(InitialState { index, content, stored });
 
 /// Computes the digest of the bytes that are written to it, or read through it from `R`.
 #[derive(Debug)]

@@ -3,28 +3,14 @@
 //! Every storage treats the hard state as opaque bytes, and writes it in order with the entries. So no storage needs to know about cluster
 //! IDs, and no entry is durable before the ID of its cluster.
 //!
-//! ```text
-//!  8 bytes  ff "origin" 01
-//!           the origin
-//!  u8       1 if the engine's hard state follows, else 0
-//! ```
-//!
-//! A node that learns that its disk was rolled back replaces its hard state, so that it never votes on this disk again:
-//!
-//! ```text
-//!  8 bytes  ff "rolled" 01
-//!           the hard state above without the engine's part, if the origin is known
-//! ```
+//! A node that learns that its disk was rolled back replaces its hard state, so that it never votes
+//! on this disk again. [`hard_state`] has the formats.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
-use consensus_api::{Batch, LogSummary, NodeId, Op, StartError};
+use bytes::Bytes;
+use consensus_api::{Batch, LogSummary, MessageError, NodeId, Op, StartError};
 
+use crate::legacy::hard_state::{self, HardState};
 use crate::origin::{Origin, SharedOrigin};
-
-/// Marks a hard state with an origin. No engine's hard state begins with these bytes.
-const MAGIC: &[u8; 8] = b"\xfforigin\x01";
-/// Marks the hard state of a disk that was rolled back.
-const ROLLBACK_MAGIC: &[u8; 8] = b"\xffrolled\x01";
 
 /// The origin of a node, and the state of its write to the log.
 #[derive(Default, Debug)]
@@ -57,22 +43,22 @@ impl StoredOrigin {
     pub(crate) fn next_write(&mut self) -> Option<Op> {
         let origin = self.shared.get().filter(|_| !self.is_written)?;
         self.is_written = true;
-        Some(Op::HardState(wrap(origin, self.engine_state.take().as_deref())))
+        let engine_state = self.engine_state.take().map(|state| *state);
+        Some(Op::HardState(hard_state::with_origin(origin, engine_state)))
     }
 
     /// Returns the write that records the rollback of this disk. It keeps the origin, which an unsafe recovery needs.
     pub(crate) fn rollback_write(&self) -> Op {
-        let origin = self.get().map(|origin| wrap(origin, None)).unwrap_or_default();
-        Op::HardState([&ROLLBACK_MAGIC[..], &origin].concat().into())
+        Op::HardState(hard_state::rolled_back(self.get()))
     }
 
     /// Adds the origin to each hard state of the engine in `batch`.
     pub(crate) fn add_to(&mut self, batch: Batch) -> Batch {
         let add = |op| match (op, self.shared.get().filter(|_| self.is_written)) {
-            (Op::HardState(state), _) if state.starts_with(MAGIC) || state.starts_with(ROLLBACK_MAGIC) => {
-                Op::HardState(state)
+            (Op::HardState(state), _) if !hard_state::is_from_engine(&state) => Op::HardState(state),
+            (Op::HardState(state), Some(origin)) => {
+                Op::HardState(hard_state::with_origin(origin, Some(state)))
             }
-            (Op::HardState(state), Some(origin)) => Op::HardState(wrap(origin, Some(&state))),
             (Op::HardState(state), None) => {
                 self.engine_state = Some(Box::new(state.clone()));
                 Op::HardState(state)
@@ -83,31 +69,17 @@ impl StoredOrigin {
     }
 }
 
-/// Returns the hard state that holds `origin` and the engine's hard state, in the format that the module describes.
-fn wrap(origin: &Origin, engine_state: Option<&Bytes>) -> Bytes {
-    let mut out = BytesMut::from(&MAGIC[..]);
-    origin.encode(&mut out);
-    out.put_u8(engine_state.is_some().into());
-    out.put_slice(engine_state.map_or(&[], |state| state));
-    // A storage keeps each group's hard state in memory, so avoid unused capacity.
-    Bytes::copy_from_slice(&out)
-}
-
 /// Returns whether `summary` records that its disk was rolled back.
 pub(crate) fn is_rolled_back(summary: &LogSummary) -> bool {
-    summary.hard_state.as_ref().is_some_and(|state| state.starts_with(ROLLBACK_MAGIC))
+    summary.hard_state.as_deref().is_some_and(hard_state::is_rolled_back)
 }
 
 /// Splits the origin off the hard state in `summary`, and leaves the engine's hard state there.
-fn take_origin(summary: &mut LogSummary) -> Result<Option<Origin>, TryGetError> {
-    if let Some(state) = summary.hard_state.take_if(|state| state.starts_with(ROLLBACK_MAGIC)) {
-        summary.hard_state = Some(state.slice(ROLLBACK_MAGIC.len()..)).filter(|rest| !rest.is_empty());
-    }
-    let Some(state) = summary.hard_state.take_if(|state| state.starts_with(MAGIC)) else { return Ok(None) };
-    let mut rest = state.slice(MAGIC.len()..);
-    let origin = Origin::decode(&mut rest)?;
-    summary.hard_state = (rest.try_get_u8()? != 0).then_some(rest);
-    Ok(Some(origin))
+fn take_origin(summary: &mut LogSummary) -> Result<Option<Origin>, MessageError> {
+    let Some(state) = summary.hard_state.take() else { return Ok(None) };
+    let HardState { origin, engine } = HardState::decode(state)?;
+    summary.hard_state = engine;
+    Ok(origin)
 }
 
 /// Returns a log summary as the engine sees it, without the cluster ID in the hard state. Returns `None` if the hard state is truncated.
@@ -151,15 +123,6 @@ mod tests {
     }
 
     #[test]
-    fn hard_state_with_origin_matches_documented_bytes() {
-        let origin = Origin { initial: None, ..ORIGIN };
-        assert_eq!(
-            wrap(&origin, Some(&"vote".into())),
-            [&b"\xfforigin\x01"[..], &[7; 16], b"\0\x01vote"].concat()
-        );
-    }
-
-    #[test]
     fn rollback_matches_documented_bytes_and_keeps_origin() {
         let (mut stored, mut summary) = (StoredOrigin::default(), LogSummary::default());
         let op = stored.rollback_write();
@@ -176,8 +139,9 @@ mod tests {
 
     #[test]
     fn recover_truncated_hard_state_fails() {
-        let complete = wrap(&ORIGIN, None);
-        for len in MAGIC.len()..complete.len() {
+        let complete = hard_state::with_origin(&ORIGIN, None);
+        // With fewer than the eight bytes of the prefix, the state counts as that of the engine.
+        for len in 8..complete.len() {
             let mut summary = LogSummary::default();
             summary.replay(&Op::HardState(complete.slice(..len)));
             assert!(StoredOrigin::recover(&mut summary, NodeId(1)).is_err(), "{len}");

@@ -9,11 +9,11 @@
 //!  4  session  u64 sequence  u8 1, u32 length, bytes; or u8 0      cache a response
 //! ```
 
-use bytes::{Buf, BufMut, Bytes, TryGetError};
-use consensus_api::{Index, LogTime, SessionId};
+use bytes::{Buf, BufMut, Bytes};
+use consensus_api::internal::{Encoding, Optional};
+use consensus_api::{Index, LogTime, MessageError, SessionId};
 
 use crate::applier::sessions::Sessions;
-use crate::control_entry::{get_bytes, put_bytes};
 
 pub(super) const OPEN: u8 = 1;
 pub(super) const CLOSE: u8 = 2;
@@ -44,7 +44,10 @@ impl Sessions {
     pub(super) fn record_response(&mut self, id: SessionId, sequence: u64, response: Option<&Bytes>) {
         if let Some(journal) = self.record(CACHE, id, &[sequence]) {
             journal.put_u8(response.is_some().into());
-            response.into_iter().for_each(|response| put_bytes(response, journal));
+            if let Some(response) = response {
+                journal.put_u32_le(response.len() as u32);
+                journal.put_slice(response);
+            }
         }
     }
 
@@ -57,7 +60,7 @@ impl Sessions {
     }
 
     /// Repeats the next call. Returns whether the call is valid.
-    fn replay_call(&mut self, from: &mut Bytes) -> Result<bool, TryGetError> {
+    fn replay_call(&mut self, from: &mut Bytes) -> Result<bool, MessageError> {
         let kind = from.try_get_u8()?;
         let id = SessionId { index: Index(from.try_get_u64_le()?), offset: from.try_get_u32_le()? };
         let first = from.try_get_u64_le()?;
@@ -66,7 +69,7 @@ impl Sessions {
             CLOSE => self.close(id, LogTime(first)),
             RECEIVE => drop(self.receive(id, from.try_get_u64_le()?, from.try_get_u64_le()?, LogTime(first))),
             CACHE if self.table.get(&id).is_some_and(|session| !session.responses.contains_key(&first)) => {
-                let response = (from.try_get_u8()? != 0).then(|| get_bytes(from)).transpose()?;
+                let response: Option<Bytes> = <Optional>::take(from)?;
                 // Copy, so that a small response does not keep the whole journal alive.
                 self.cache_response(id, first, response.map(|response| Bytes::copy_from_slice(&response)));
             }

@@ -36,7 +36,7 @@ pub(crate) fn get_hello<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageEr
 pub(crate) fn put(out: &mut BytesMut, version: ClusterVersion, flags: [bool; 3], schema: u32) {
     out.put_u128_le(VERSION_MARK.0);
     out.put_u8(2);
-    version.encode(out);
+    consensus_api::Wire::put(&version, out);
     out.put_slice(&flags.map(u8::from));
     out.put_u8(0);
     out.put_u32_le(schema);

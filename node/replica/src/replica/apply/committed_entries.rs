@@ -7,6 +7,7 @@ use consensus_api::{
 };
 
 use crate::cluster_version::ClusterVersion;
+use crate::legacy::agreement::Agreement;
 use crate::replica::apply::Apply;
 use crate::replica::apply::retention::NO_INDEX;
 use crate::replica::{ApplyWork, Load, LoadPurpose, Replica};
@@ -61,10 +62,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 self.members.removal.record_committed(self.cx.now, next);
             }
             self.log_clock.observe_entry(self.cx.now, &entry);
-            if let Some(version) = ClusterVersion::agreed_in(&entry) {
-                ClusterVersion::cluster_id_in(&entry)
-                    .into_iter()
-                    .for_each(|id| self.cluster_id_committed(id));
+            if let Some(Agreement { version, cluster_id }) = Agreement::in_entry(&entry) {
+                if let Some(id) = cluster_id {
+                    self.cluster_id_committed(id);
+                }
                 self.version_agreed(version);
             }
             let tickets = self.requests.proposals.take(entry.proposal);

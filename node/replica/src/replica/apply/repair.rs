@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use consensus_api::{Engine, Index, Repair, StorageError, Time};
 
-use crate::replica::log_time::time_tick;
+use crate::legacy::reserved_sessions::time_tick;
 use crate::replica::requests::proposals::InternalProposal;
 use crate::replica::{Load, LoadPurpose, Replica};
 

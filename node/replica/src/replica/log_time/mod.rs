@@ -4,12 +4,11 @@ mod timekeeper;
 
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
 use consensus_api::{
-    Commands, Engine, Entry, EntryKind, Generation, Index, LogTime, Membership, NodeId, Role, SessionId,
-    SessionOp, Time, record,
+    Engine, Entry, EntryKind, Generation, Index, LogTime, Membership, NodeId, Role, Time, record,
 };
 
+use crate::legacy::reserved_sessions::{is_time_tick, time_tick};
 use crate::message::peer_message::{ClockMessage, PeerMessage};
 use crate::replica::Replica;
 use crate::replica::context::Context;
@@ -247,23 +246,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 }
 
-/// Returns the body of a *time tick*, an entry that only advances log time. It closes a session that never existed, so release 0.1.0 also
-/// removes expired sessions when it applies the entry.
-pub(super) fn time_tick() -> Bytes {
-    let mut body = BytesMut::new();
-    // The command is small, so this cannot fail.
-    let _ = Commands::push_in_session(&mut body, &NO_SESSION, &[]);
-    body.freeze()
-}
-
-/// The operation of a time tick, which closes a session that never existed.
-const NO_SESSION: SessionOp = SessionOp::Close { session: SessionId { index: Index::ZERO, offset: 0 } };
-
-/// Returns whether `entry` is a [time tick](time_tick).
-fn is_time_tick(entry: &Entry) -> bool {
-    entry.kind == EntryKind::Sessions && entry.count == 1 && entry.body == time_tick()
-}
-
 /// Returns `entry` with its time set to `time`, unless its own time is close enough.
 pub(crate) fn with_log_time(mut entry: Entry, time: LogTime) -> Entry {
     if entry.time.0.abs_diff(time.0) > ENTRY_TIME_TOLERANCE_MS {
@@ -271,15 +253,4 @@ pub(crate) fn with_log_time(mut entry: Entry, time: LogTime) -> Entry {
         entry.checksum = record::checksum(&entry);
     }
     entry
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::fixtures::hex;
-
-    #[test]
-    fn time_tick_matches_golden_bytes() {
-        assert_eq!(time_tick(), hex("0d000000 03 0000000000000000 00000000"));
-    }
 }

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 
 use consensus_api::{Membership, ProposalId};
 
-use crate::message::admin_request::{AdminOutcome, FORCED};
+use crate::legacy::admin_sequence::AdminSequence;
+use crate::message::admin_request::AdminOutcome;
 use crate::replica::per_incarnation::PerIncarnation;
 
 /// Number of admin requests cached per incarnation of a node. It is twice the number that may be pending on that node.
@@ -41,7 +42,7 @@ impl AdminDedup {
     /// Registers a request, unless it is known. Returns its previous state.
     pub(crate) fn register(&mut self, request: ProposalId, members: &Membership) -> RequestState {
         let recent = self.0.get_or_insert(request.node, request.incarnation, members);
-        let sequence = request.sequence & !FORCED; // forced and unforced requests share one counter
+        let sequence = AdminSequence::sort_key(request.sequence);
         match recent.outcomes.get(&sequence) {
             Some(None) => RequestState::InProgress,
             Some(Some(outcome)) => RequestState::Ended(outcome.clone()),
@@ -61,7 +62,7 @@ impl AdminDedup {
         members: &Membership,
     ) {
         let recent = self.0.get_or_insert(request.node, request.incarnation, members);
-        recent.insert(request.sequence & !FORCED, Some(outcome));
+        recent.insert(AdminSequence::sort_key(request.sequence), Some(outcome));
     }
 }
 

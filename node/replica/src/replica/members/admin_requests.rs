@@ -1,6 +1,6 @@
 //! [`AdminRequests`]: forwards this node's admin requests to the leader, and tracks them until their outcome arrives.
 //!
-//! An admin request has a `ProposalId` from a reserved range. The engine puts that ID into the entries that it writes for the request. So a
+//! An admin request has a `ProposalId` with an [`AdminSequence`]. The engine puts that ID into the entries that it writes for the request. So a
 //! later leader that completes the change knows which node to respond to.
 //!
 //! A change may take as long as a new member needs to catch up, so a missing response is not a failure. The node periodically resends the
@@ -15,7 +15,8 @@ use consensus_api::{
     Capabilities, EngineStatus, Error, Generation, Index, Membership, NodeId, ProposalId, Refusal, Role, Time,
 };
 
-use crate::message::admin_request::{ADDRESSES, ADMIN, AdminOutcome, AdminRequest, FORCED};
+use crate::legacy::admin_sequence::AdminSequence;
+use crate::message::admin_request::{AdminOutcome, AdminRequest};
 use crate::message::peer_message::PeerMessage;
 use crate::replica::backoff::Backoff;
 use crate::replica::context::Context;
@@ -95,11 +96,11 @@ impl AdminRequests {
 
     fn next_sequence(&mut self, is_forced: bool) -> u64 {
         self.sequence += 1;
-        ADMIN | self.sequence | if is_forced { FORCED } else { 0 }
+        AdminSequence::Request { number: self.sequence, is_forced }.encode()
     }
 
     pub(crate) fn is_admin_request(proposal: ProposalId) -> bool {
-        proposal.sequence & ADMIN != 0
+        AdminSequence::decode(proposal.sequence).is_some()
     }
 
     pub(crate) fn next_deadline(&self) -> Time {
@@ -302,9 +303,9 @@ impl PendingRequest {
 impl<O> Members<O> {
     /// Routes the outcome of a request of this incarnation to the leadership transfer, the address records or the pending request.
     pub(crate) fn admin_request_ended(&mut self, sequence: u64, outcome: AdminOutcome, cx: &mut Context) {
-        match sequence {
-            ADMIN => self.admin.is_transferring = false,
-            ADDRESSES => self.peers.records.handle_outcome(&outcome, cx),
+        match AdminSequence::decode(sequence) {
+            Some(AdminSequence::OwnTransfer) => self.admin.is_transferring = false,
+            Some(AdminSequence::AddressUpdate) => self.peers.records.handle_outcome(&outcome, cx),
             _ => self.admin.complete(sequence, outcome, cx),
         }
     }

@@ -11,7 +11,8 @@ use consensus_api::{
 
 use crate::cluster_version::ClusterVersion;
 use crate::config::NodeConfig;
-use crate::message::admin_request::{ADDRESSES, ADMIN, AdminOutcome, AdminRequest, FORCED};
+use crate::legacy::admin_sequence::AdminSequence;
+use crate::message::admin_request::{AdminOutcome, AdminRequest};
 use crate::message::peer_message::PeerMessage;
 use crate::origin::Origin;
 use crate::placement_status::MoveReason;
@@ -98,7 +99,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             return self.hand_over(self.cx.now);
         }
         if let Some(membership) = members.addresses_to_record(effective, cx) {
-            let proposal = cx.proposal(ADDRESSES);
+            let proposal = cx.proposal(AdminSequence::AddressUpdate.encode());
             self.step(Event::ChangeMembership { proposal, membership });
         }
     }
@@ -166,13 +167,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// change during the wait.
     fn continue_admin_request(&mut self, check: QuorumCheck) {
         let (id, effective) = (check.id, self.engine.membership());
+        let is_forced = AdminSequence::decode(id.sequence).is_some_and(AdminSequence::skips_quorum_check);
         let outcome = match check.request.apply(effective) {
             _ if E::CAPABILITIES.leader && !self.cx.leads_in(check.generation) => AdminOutcome::NotTaken,
             Ok(Some(next)) => {
                 let next = self.members.peers.with_moves(next, effective, &self.cx);
                 let verdict = match too_long(effective, &next, &self.cx) {
                     Some(reason) => Verdict::Failed(AdminOutcome::Refused(reason)),
-                    None if id.sequence & FORCED != 0 => Verdict::Confirmed,
+                    None if is_forced => Verdict::Confirmed,
                     None => check.verdict(&self.engine, &next, &self.cx),
                 };
                 match verdict {
@@ -254,7 +256,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Transfers leadership to `to`, or to a member that the engine chooses.
     pub(crate) fn transfer_leadership_to(&mut self, to: Option<NodeId>) {
-        self.transfer_leadership(self.cx.proposal(ADMIN), to);
+        self.transfer_leadership(self.cx.proposal(AdminSequence::OwnTransfer.encode()), to);
     }
 
     fn transfer_leadership(&mut self, proposal: ProposalId, to: Option<NodeId>) {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use consensus_api::mutation::mutated;
 use consensus_api::{Entry, EntryKind, Generation, LogTime, Membership, NodeId, ProposalId, SessionOp};
 
-use crate::cluster_version::ClusterVersion;
+use crate::legacy::agreement::Agreement;
 use crate::message::digest;
 use crate::message::peer_message::{ForwardRefusal, PeerMessage};
 use crate::replica::backoff::Backoff;
@@ -96,7 +96,7 @@ pub(crate) fn is_valid_proposal(entry: &Entry) -> bool {
     if entry.kind == EntryKind::Digest {
         return entry.count == 0 && digest::decode(entry.body.clone()).is_ok();
     }
-    if entry.kind == EntryKind::Sessions && ClusterVersion::agreed_in(entry).is_some() {
+    if Agreement::in_entry(entry).is_some() {
         return entry.count == 1;
     }
     entry.kind.has_commands() && entry.commands().all(|command| command.is_ok_and(is_valid))

@@ -7,10 +7,10 @@
 use consensus_api::health::{Condition, Findings, ProblemKind};
 use consensus_api::{Engine, Event, Index, NodeId, SnapshotMark, Time};
 
+use crate::legacy::reserved_sessions::time_tick;
 use crate::message::peer_message::PeerMessage;
 use crate::replica::Replica;
 use crate::replica::context::Context;
-use crate::replica::log_time::time_tick;
 use crate::replica::requests::proposals::InternalProposal;
 
 /// Number of consecutive requests that go to the same peer. The first request may only make the peer take a snapshot.

@@ -1,0 +1,4 @@
+//! Items that only quorate's own crates use. They may change in any release.
+
+pub use crate::legacy::reserved_sessions::InternalRequest;
+pub use crate::legacy::unique_session::SessionIdKind;

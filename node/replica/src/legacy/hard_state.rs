@@ -1,0 +1,98 @@
+//! [`HardState`]: the cluster's origin and the record of a rollback, as prefixes of the engine's
+//! hard state.
+//!
+//! ```text
+//!  8 bytes  ff "origin" 01
+//!           the origin
+//!  u8       1 if the engine's hard state follows, else 0
+//! ```
+//!
+//! A node that learns that its disk was rolled back replaces its hard state:
+//!
+//! ```text
+//!  8 bytes  ff "rolled" 01
+//!           the hard state above without the engine's part, if the origin is known
+//! ```
+
+use bytes::{Bytes, BytesMut};
+use consensus_api::internal::{Encoding, Optional, Rest};
+use consensus_api::{MessageError, Wire};
+
+use crate::origin::Origin;
+
+/// Marks a hard state with an origin. No engine's hard state begins with these bytes.
+const ORIGIN_PREFIX: &[u8; 8] = b"\xfforigin\x01";
+/// Marks the hard state of a disk that was rolled back.
+const ROLLBACK_PREFIX: &[u8; 8] = b"\xffrolled\x01";
+
+/// The parts of the hard state in a node's log.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub(crate) struct HardState {
+    /// The origin of the cluster, once it is known.
+    pub(crate) origin: Option<Origin>,
+    /// The engine's own hard state, such as its term and vote.
+    pub(crate) engine: Option<Bytes>,
+}
+
+impl HardState {
+    /// Splits the hard state of a log into its parts. Fails if the origin is cut short.
+    pub(crate) fn decode(mut state: Bytes) -> Result<Self, MessageError> {
+        if is_rolled_back(&state) {
+            state = state.slice(ROLLBACK_PREFIX.len()..);
+            if state.is_empty() {
+                return Ok(Self::default());
+            }
+        }
+        if !state.starts_with(ORIGIN_PREFIX) {
+            return Ok(Self { origin: None, engine: Some(state) });
+        }
+        let from = &mut state.slice(ORIGIN_PREFIX.len()..);
+        Ok(Self { origin: Some(Origin::take(from)?), engine: Optional::<Rest>::take(from)? })
+    }
+}
+
+/// Returns the hard state that holds `origin` and the engine's hard state.
+pub(crate) fn with_origin(origin: &Origin, engine: Option<Bytes>) -> Bytes {
+    let mut out = BytesMut::from(&ORIGIN_PREFIX[..]);
+    origin.put(&mut out);
+    Optional::<Rest>::put(&engine, &mut out);
+    // A storage keeps each group's hard state in memory, so avoid unused capacity.
+    Bytes::copy_from_slice(&out)
+}
+
+/// Returns the hard state of a disk that was rolled back.
+pub(crate) fn rolled_back(origin: Option<&Origin>) -> Bytes {
+    let mut state = ROLLBACK_PREFIX.to_vec();
+    if let Some(origin) = origin {
+        state.extend_from_slice(&with_origin(origin, None));
+    }
+    state.into()
+}
+
+/// Returns whether `state` records that its disk was rolled back.
+pub(crate) fn is_rolled_back(state: &[u8]) -> bool {
+    state.starts_with(ROLLBACK_PREFIX)
+}
+
+/// Returns whether `state` is as an engine wrote it, without any part of the node.
+pub(crate) fn is_from_engine(state: &[u8]) -> bool {
+    !state.starts_with(ORIGIN_PREFIX) && !is_rolled_back(state)
+}
+
+#[cfg(test)]
+mod tests {
+    use consensus_api::ClusterId;
+
+    use super::*;
+
+    #[test]
+    fn hard_state_with_origin_matches_documented_bytes() {
+        let origin = Origin { id: ClusterId([7; 16]), initial: None };
+        let state = with_origin(&origin, Some("vote".into()));
+        assert_eq!(state, [&b"\xfforigin\x01"[..], &[7; 16], b"\0\x01vote"].concat());
+        assert_eq!(
+            HardState::decode(state),
+            Ok(HardState { origin: Some(origin), engine: Some("vote".into()) })
+        );
+    }
+}
