@@ -2,8 +2,9 @@
 //!
 //! With bundles, any transport can carry groups, and many small messages cost a single frame. The frames of group 0 are not bundled.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
-use consensus_api::{Frame, Generation, GroupId, Index, MessageError};
+use bytes::{Buf, Bytes, BytesMut};
+use consensus_api::internal::{Encoding, Flag, Variants};
+use consensus_api::{Frame, GroupId, MessageError, Wire, wire};
 
 use crate::host::link::{HostHeartbeat, QuiescenceRecord, Signal};
 
@@ -14,14 +15,42 @@ pub(crate) const OVERHEAD_BYTES: usize = 14;
 /// Maximum size in bytes of an engine's heartbeat in a quiescence record.
 pub(crate) const HEARTBEAT_BYTES_MAX: usize = 255;
 
+/// The kind of an item that holds a frame.
 const FRAME: u8 = 1;
+/// The kind of an item that holds the head of a frame, whose body is that of the bundle.
 const LAST_FRAME: u8 = 2;
-const HOST_HEARTBEAT: u8 = 3;
-const QUIESCE: u8 = 4;
-const AWAKE: u8 = 5;
-const WAKE: u8 = 6;
-const RESYNC_BEGIN: u8 = 7;
-const RESYNC_END: u8 = 8;
+
+// All other items are signals.
+wire!(enum Signal {
+    3 => HostHeartbeat { 0: heartbeat },
+    4 => Quiesce { 0: group, 1: record },
+    5 => Awake { 0: group },
+    6 => Wake { 0: group },
+    7 => ResyncBegin {},
+    8 => ResyncEnd {},
+});
+
+wire!(HostHeartbeat { number, echo, digest, wants_resync as Flag });
+wire!(QuiescenceRecord { generation, commit, program, heartbeat as EngineHeartbeat });
+
+/// An engine's heartbeat as its length (one byte) and its bytes.
+struct EngineHeartbeat;
+
+impl Encoding<Bytes> for EngineHeartbeat {
+    fn put(heartbeat: &Bytes, out: &mut BytesMut) {
+        (heartbeat.len() as u8).put(out);
+        out.extend_from_slice(heartbeat);
+    }
+
+    fn take(from: &mut Bytes) -> Result<Bytes, MessageError> {
+        let len = usize::from(u8::take(from)?);
+        if from.len() < len {
+            return Err(MessageError("it is cut short"));
+        }
+        // Copy, so that a quiescent group does not keep the whole bundle alive.
+        Ok(Bytes::copy_from_slice(&from.split_to(len)))
+    }
+}
 
 /// One item of a bundle.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -36,47 +65,22 @@ pub(crate) fn is_bundle(frame: &Frame) -> bool {
 
 /// Appends a frame, and copies its body.
 pub(crate) fn put_frame(group: GroupId, frame: &Frame, out: &mut BytesMut) {
-    put_head(FRAME, group, &frame.head, out);
-    out.put_u32_le(frame.body.len() as u32);
-    out.put_slice(&frame.body);
+    FRAME.put(out);
+    group.put(out);
+    frame.head.put(out);
+    frame.body.put(out);
 }
 
 /// Appends the head of a frame whose body becomes the bundle's body. No item may follow.
-pub(crate) fn put_last_frame(group: GroupId, head: &[u8], out: &mut BytesMut) {
-    put_head(LAST_FRAME, group, head, out);
+pub(crate) fn put_last_frame(group: GroupId, head: &Bytes, out: &mut BytesMut) {
+    LAST_FRAME.put(out);
+    group.put(out);
+    head.put(out);
 }
 
-fn put_head(kind: u8, group: GroupId, head: &[u8], out: &mut BytesMut) {
-    put_group(kind, group, out);
-    out.put_u32_le(head.len() as u32);
-    out.put_slice(head);
-}
-
-fn put_group(kind: u8, group: GroupId, out: &mut BytesMut) {
-    out.put_u8(kind);
-    out.put_u32_le(group.0);
-}
-
+/// Appends a signal.
 pub(crate) fn put_signal(signal: &Signal, out: &mut BytesMut) {
-    match signal {
-        Signal::HostHeartbeat(HostHeartbeat { number, echo, digest, wants_resync }) => {
-            out.put_u8(HOST_HEARTBEAT);
-            [number, echo, digest].into_iter().for_each(|field| out.put_u64_le(*field));
-            out.put_u8(u8::from(*wants_resync));
-        }
-        Signal::Quiesce(group, QuiescenceRecord { generation, commit, program, heartbeat }) => {
-            put_group(QUIESCE, *group, out);
-            generation.encode(out);
-            out.put_u64_le(commit.0);
-            out.put_u32_le(*program);
-            out.put_u8(heartbeat.len() as u8);
-            out.put_slice(heartbeat);
-        }
-        Signal::Awake(group) => put_group(AWAKE, *group, out),
-        Signal::Wake(group) => put_group(WAKE, *group, out),
-        Signal::ResyncBegin => out.put_u8(RESYNC_BEGIN),
-        Signal::ResyncEnd => out.put_u8(RESYNC_END),
-    }
+    signal.put(out);
 }
 
 /// An iterator over the items of a bundle. It ends after the first error.
@@ -90,43 +94,21 @@ impl Items {
 
     fn take(&mut self) -> Result<Item, MessageError> {
         let from = &mut self.0.head;
-        let signal = match from.try_get_u8()? {
-            kind @ (FRAME | LAST_FRAME) => {
-                let (group, len) = (GroupId(from.try_get_u32_le()?), from.try_get_u32_le()?);
-                let head = take_bytes(from, len as usize)?;
-                let body = if kind == FRAME {
-                    let len = from.try_get_u32_le()?;
-                    // Copy, because a replica may cache an entry for a long time, and counts only the entry's own bytes.
-                    Bytes::copy_from_slice(&take_bytes(from, len as usize)?)
-                } else {
-                    std::mem::take(&mut self.0.body)
-                };
-                return Ok(Item::Frame(group, Frame { head, body }));
-            }
-            HOST_HEARTBEAT => {
-                let (number, echo, digest) =
-                    (from.try_get_u64_le()?, from.try_get_u64_le()?, from.try_get_u64_le()?);
-                Signal::HostHeartbeat(HostHeartbeat {
-                    number,
-                    echo,
-                    digest,
-                    wants_resync: from.try_get_u8()? != 0,
-                })
-            }
-            QUIESCE => {
-                let (group, generation) = (GroupId(from.try_get_u32_le()?), Generation::decode(from)?);
-                let (commit, program, len) =
-                    (Index(from.try_get_u64_le()?), from.try_get_u32_le()?, from.try_get_u8()?);
-                let heartbeat = Bytes::copy_from_slice(&take_bytes(from, len.into())?);
-                Signal::Quiesce(group, QuiescenceRecord { generation, commit, program, heartbeat })
-            }
-            AWAKE => Signal::Awake(GroupId(from.try_get_u32_le()?)),
-            WAKE => Signal::Wake(GroupId(from.try_get_u32_le()?)),
-            RESYNC_BEGIN => Signal::ResyncBegin,
-            RESYNC_END => Signal::ResyncEnd,
-            _ => return Err(MessageError("an item of its bundle is of an unknown kind")),
+        let kind = u8::take(from)?;
+        if kind != FRAME && kind != LAST_FRAME {
+            return Ok(Item::Signal(Signal::take_fields(kind, from)?));
+        }
+        let group = GroupId::take(from)?;
+        let head = Wire::take(from)?;
+        let body = if kind == FRAME {
+            let shared: Bytes = Wire::take(from)?;
+            // Copy, because a replica may cache an entry for a long time, and counts only the
+            // entry's own bytes.
+            Bytes::copy_from_slice(&shared)
+        } else {
+            std::mem::take(&mut self.0.body)
         };
-        Ok(Item::Signal(signal))
+        Ok(Item::Frame(group, Frame { head, body }))
     }
 }
 
@@ -138,17 +120,9 @@ impl Iterator for Items {
     }
 }
 
-fn take_bytes(from: &mut Bytes, len: usize) -> Result<Bytes, MessageError> {
-    match len {
-        0 => Ok(Bytes::new()),
-        _ if len <= from.len() => Ok(from.split_to(len)),
-        _ => Err(MessageError("an item of its bundle is cut short")),
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use consensus_api::NodeId;
+    use consensus_api::{Generation, Index, NodeId};
     use proptest::collection::vec;
     use proptest::prelude::*;
 

@@ -10,7 +10,9 @@
 
 pub(crate) mod admin_sequence;
 pub(crate) mod agreement;
+pub(crate) mod clock_query;
 pub(crate) mod forced_membership;
 pub(crate) mod hard_state;
 pub(crate) mod reserved_sessions;
+pub(crate) mod reserved_stores;
 pub(crate) mod unique_session;

@@ -1,8 +1,9 @@
 //! [`AdminRequest`]: an operator's request to change a cluster, and its encoding between nodes.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
+use consensus_api::internal::{Encoding, Rest, Unused};
 use consensus_api::mutation::mutated;
-use consensus_api::{Index, Membership, MembershipError, MessageError, NodeId, StoreId};
+use consensus_api::{Membership, MembershipError, MessageError, NodeId, StoreId, Wire, wire};
 
 use crate::legacy::forced_membership::RequestedMembership;
 
@@ -69,13 +70,59 @@ pub(crate) enum AdminOutcome {
     Unknown,
 }
 
-const ADD_LEARNER: u8 = 1;
-const PROMOTE: u8 = 2;
-const REMOVE: u8 = 3;
-const SET_ADDRESS: u8 = 4;
-const REPLACE: u8 = 5;
-const TRANSFER: u8 = 6;
-const READMIT: u8 = 7;
+wire!(enum AdminRequest {
+    1 => AddLearner { node, address as Address },
+    2 => Promote { node },
+    3 => Remove { node },
+    4 => SetAddress { node, address as Address },
+    5 + Unused<8> => Replace { membership as Rest },
+    6 => Transfer { to as TransferTarget },
+    7 => Readmit { node, lost, store },
+});
+
+wire!(enum AdminOutcome {
+    1 => Done {},
+    2 => NotTaken {},
+    3 => Refused { 0: reason as Rest },
+    4 => Unknown {},
+});
+
+/// An address that takes up the rest of the message, and must be valid UTF-8.
+struct Address;
+
+impl Encoding<String> for Address {
+    fn put(address: &String, out: &mut BytesMut) {
+        Rest::put(address, out);
+    }
+
+    fn take(from: &mut Bytes) -> Result<String, MessageError> {
+        let bytes: Bytes = Rest::take(from)?;
+        String::from_utf8(bytes.to_vec()).map_err(|_| MessageError("an address is not UTF-8"))
+    }
+}
+
+/// The target of a transfer at the end of the message: a node and the digit `1`. Without a target,
+/// the node is unused and no digit follows.
+struct TransferTarget;
+
+impl Encoding<Option<NodeId>> for TransferTarget {
+    fn put(to: &Option<NodeId>, out: &mut BytesMut) {
+        to.unwrap_or_default().put(out);
+        if to.is_some() {
+            b'1'.put(out);
+        }
+    }
+
+    fn take(from: &mut Bytes) -> Result<Option<NodeId>, MessageError> {
+        let node = NodeId::take(from)?;
+        let rest: Bytes = Rest::take(from)?;
+        match &rest[..] {
+            b"" => Ok(None),
+            b"1" => Ok(Some(node)),
+            _ => Err(MessageError("bytes are left over")),
+        }
+    }
+}
 
 impl AdminRequest {
     /// Applies this request to the membership `to`. Returns `None` if the request is not a membership change.
@@ -149,78 +196,6 @@ impl AdminRequest {
         let Self::Replace { membership } = self else { return (self, false) };
         let RequestedMembership { membership, is_forced } = RequestedMembership::decode(membership);
         (Self::Replace { membership }, is_forced)
-    }
-
-    pub(crate) fn encode(&self, out: &mut BytesMut) {
-        let (kind, node, payload) = match self {
-            Self::AddLearner { node, address } => (ADD_LEARNER, *node, Bytes::from(address.clone())),
-            Self::Promote { node } => (PROMOTE, *node, Bytes::new()),
-            Self::Remove { node } => (REMOVE, *node, Bytes::new()),
-            Self::SetAddress { node, address } => (SET_ADDRESS, *node, Bytes::from(address.clone())),
-            Self::Readmit { node, lost, store } => {
-                (READMIT, *node, [lost.0.to_le_bytes(), store.0.to_le_bytes()].concat().into())
-            }
-            Self::Replace { membership } => (REPLACE, NodeId::default(), membership.encode()),
-            Self::Transfer { to } => {
-                let has_target: &'static [u8] = if to.is_some() { b"1" } else { b"" };
-                (TRANSFER, to.unwrap_or_default(), Bytes::from_static(has_target))
-            }
-        };
-        out.put_u8(kind);
-        out.put_u64_le(node.0);
-        out.put_slice(&payload);
-    }
-
-    pub(crate) fn decode(mut from: Bytes) -> Result<Self, MessageError> {
-        let (kind, node) = (from.try_get_u8()?, NodeId(from.try_get_u64_le()?));
-        let address =
-            || String::from_utf8(from.to_vec()).map_err(|_| MessageError("an address is not UTF-8"));
-        let request = match kind {
-            ADD_LEARNER => Self::AddLearner { node, address: address()? },
-            PROMOTE => Self::Promote { node },
-            REMOVE => Self::Remove { node },
-            SET_ADDRESS => Self::SetAddress { node, address: address()? },
-            REPLACE => {
-                let membership = Membership::decode(&from).map_err(|_| MessageError("not a membership"))?;
-                Self::Replace { membership }
-            }
-            READMIT => {
-                let mut stores = from.clone();
-                let (lost, store) = (StoreId(stores.try_get_u128_le()?), StoreId(stores.try_get_u128_le()?));
-                Self::Readmit { node, lost, store }
-            }
-            TRANSFER => Self::Transfer { to: (!from.is_empty()).then_some(node) },
-            _ => return Err(MessageError("an unknown admin request")),
-        };
-        // Encoding the request again detects trailing bytes. The kind and the node take the first 9 bytes.
-        let mut reencoded = BytesMut::new();
-        request.encode(&mut reencoded);
-        let rest = &reencoded[9..];
-        if rest == from { Ok(request) } else { Err(MessageError("bytes are left over")) }
-    }
-}
-
-impl AdminOutcome {
-    pub(crate) fn encode(&self, out: &mut BytesMut) {
-        match self {
-            Self::Done => out.put_u8(1),
-            Self::NotTaken => out.put_u8(2),
-            Self::Refused(reason) => {
-                out.put_u8(3);
-                out.put_slice(reason.as_bytes());
-            }
-            Self::Unknown => out.put_u8(4),
-        }
-    }
-
-    pub(crate) fn decode(mut from: Bytes) -> Result<Self, MessageError> {
-        match (from.try_get_u8()?, from.is_empty()) {
-            (1, true) => Ok(Self::Done),
-            (2, true) => Ok(Self::NotTaken),
-            (3, _) => Ok(Self::Refused(String::from_utf8_lossy(&from).into_owned())),
-            (4, true) => Ok(Self::Unknown),
-            _ => Err(MessageError("an unknown outcome")),
-        }
     }
 }
 
@@ -350,13 +325,13 @@ mod tests {
         ];
         for request in admin_requests {
             let mut out = BytesMut::new();
-            request.encode(&mut out);
+            request.put(&mut out);
             let bytes = out.freeze();
-            assert_eq!(AdminRequest::decode(bytes.clone()), Ok(request));
-            assert!((0..9).all(|cut| AdminRequest::decode(bytes.slice(..cut)).is_err()));
+            assert_eq!(AdminRequest::take_all(bytes.clone()), Ok(request));
+            assert!((0..9).all(|cut| AdminRequest::take_all(bytes.slice(..cut)).is_err()));
         }
         for kind in 0..=u8::MAX {
-            let _ = AdminRequest::decode(vec![kind; 30].into());
+            let _ = AdminRequest::take_all(vec![kind; 30].into());
         }
     }
 }

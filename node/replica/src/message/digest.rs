@@ -1,18 +1,18 @@
 //! The encoding of a [`Digest`](consensus_api::EntryKind::Digest) entry, which reports the digest of a replica's state.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
-use consensus_api::Index;
+use bytes::{Bytes, BytesMut};
+use consensus_api::{Index, MessageError, Wire};
 
 /// Returns the body of an entry that reports the digest of the state after entry `index`.
 pub(crate) fn encode(index: Index, digest: u64) -> Bytes {
     let mut body = BytesMut::with_capacity(16);
-    body.put_u64_le(index.0);
-    body.put_u64_le(digest);
+    (index, digest).put(&mut body);
     body.freeze()
 }
 
-pub(crate) fn decode(mut body: Bytes) -> Result<(Index, u64), TryGetError> {
-    Ok((Index(body.try_get_u64_le()?), body.try_get_u64_le()?))
+/// Decodes the index and the digest in an entry's body. Later releases may append bytes.
+pub(crate) fn decode(mut body: Bytes) -> Result<(Index, u64), MessageError> {
+    Wire::take(&mut body)
 }
 
 #[cfg(test)]

@@ -6,10 +6,20 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
-use consensus_api::{Generation, MessageError, NodeId, Time};
+use bytes::{Bytes, BytesMut};
+use consensus_api::internal::{Encoding, Flag, Map, Optional, Padded, Plain, Variants};
+use consensus_api::{Generation, MessageError, NodeId, Time, Wire, wire};
 
 use crate::placement_status::{LeaderMove, MoveReason, PlacementReason, PlacementStatus};
+
+/// The kind of the peer message that holds a [`PlacementMessage::Report`].
+pub(crate) const REPORT: u8 = 21;
+/// The kind of the peer messages that hold the leader's placement messages.
+pub(crate) const FROM_LEADER: u8 = 22;
+
+// The byte after the generation in a message from the leader.
+const STATUS: u8 = 1;
+const TRANSFER: u8 = 2;
 
 /// A message between the leader of `generation` and a member that has placement options.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -43,160 +53,118 @@ pub(crate) struct Rank {
     pub(crate) priority: u8,
 }
 
-impl PlacementMessage {
-    pub(crate) const fn kind(&self) -> u8 {
+impl Variants for PlacementMessage {
+    fn put_fields(&self, out: &mut BytesMut) -> u8 {
         match self {
-            Self::Report { .. } => 21,
-            Self::Status { .. } | Self::Transfer { .. } => 22,
-        }
-    }
-
-    pub(crate) fn encode(&self, out: &mut BytesMut) {
-        match self {
-            Self::Report { generation, report: Report { rank, can_lead, round_trips }, last_move } => {
-                generation.encode(out);
-                let Rank { engine_priority, is_in_preferred_zone, priority } = *rank;
-                out.put_slice(&[engine_priority, is_in_preferred_zone.into(), priority, u8::from(*can_lead)]);
-                put_move(out, *last_move);
-                out.put_u32_le(round_trips.len() as u32);
-                for (node, round_trip) in round_trips {
-                    out.put_u64_le(node.0);
-                    put_duration(out, *round_trip);
-                }
+            Self::Report { generation, report, last_move } => {
+                generation.put(out);
+                report.rank.put(out);
+                report.can_lead.put(out);
+                <Optional>::put(last_move, out);
+                RoundTrips::put(&report.round_trips, out);
+                REPORT
             }
             Self::Status { generation, status } => {
-                generation.encode(out);
-                out.put_u8(1);
-                status.encode(out);
+                generation.put(out);
+                STATUS.put(out);
+                status.put(out);
+                FROM_LEADER
             }
             Self::Transfer { generation, to, reason } => {
-                generation.encode(out);
-                out.put_u8(2);
-                out.put_u8(to.is_some().into());
-                out.put_u64_le(to.map_or(0, |to| to.0));
-                put_move_reason(out, *reason);
+                generation.put(out);
+                TRANSFER.put(out);
+                Padded::put(to, out);
+                reason.put(out);
+                FROM_LEADER
             }
         }
     }
 
-    /// Decodes a message of kind 21.
-    pub(crate) fn decode_report(from: &mut Bytes) -> Result<Self, MessageError> {
-        let generation = Generation::decode(from)?;
-        let rank = Rank {
-            engine_priority: from.try_get_u8()?,
-            is_in_preferred_zone: from.try_get_u8()? != 0,
-            priority: from.try_get_u8()?,
-        };
-        let (can_lead, last_move) = (from.try_get_u8()? != 0, get_move(from)?);
-        let mut round_trips = BTreeMap::new();
-        for _ in 0..from.try_get_u32_le()? {
-            round_trips.insert(NodeId(from.try_get_u64_le()?), get_duration(from)?);
+    fn take_fields(kind: u8, from: &mut Bytes) -> Result<Self, MessageError> {
+        let generation = Generation::take(from)?;
+        if kind == REPORT {
+            let rank = Rank::take(from)?;
+            let can_lead = Flag::take(from)?;
+            let last_move = <Optional>::take(from)?;
+            let round_trips = RoundTrips::take(from)?;
+            return Ok(Self::Report {
+                generation,
+                report: Report { rank, can_lead, round_trips },
+                last_move,
+            });
         }
-        Ok(Self::Report { generation, report: Report { rank, can_lead, round_trips }, last_move })
-    }
-
-    /// Decodes a message of kind 22.
-    pub(crate) fn decode_from_leader(from: &mut Bytes) -> Result<Self, MessageError> {
-        let generation = Generation::decode(from)?;
-        match from.try_get_u8()? {
-            1 => Ok(Self::Status { generation, status: PlacementStatus::decode(from)? }),
-            2 => {
-                let (has_target, to) = (from.try_get_u8()? != 0, NodeId(from.try_get_u64_le()?));
-                Ok(Self::Transfer {
-                    generation,
-                    to: has_target.then_some(to),
-                    reason: get_move_reason(from)?,
-                })
-            }
+        match u8::take(from)? {
+            STATUS => Ok(Self::Status { generation, status: Wire::take(from)? }),
+            TRANSFER => Ok(Self::Transfer { generation, to: Padded::take(from)?, reason: Wire::take(from)? }),
             _ => Err(MessageError("an unknown placement message")),
         }
     }
 }
 
+wire!(Rank { engine_priority, is_in_preferred_zone as Flag, priority });
+wire!(PlacementStatus { reason as OptionalReason, last_move as Optional });
+wire!(LeaderMove { from, to, generation, reason });
+
+wire!(enum PlacementReason {
+    1 => Elected {},
+    2 => Zone {},
+    3 => Priority {},
+    4 => Latency { estimate as Nanoseconds },
+    5 => Operator {},
+    6 => Waiting { node },
+});
+
+wire!(enum MoveReason {
+    2 => Zone {},
+    3 => Priority {},
+    4 => Latency { before as Nanoseconds, after as Nanoseconds },
+    5 => Operator {},
+});
+
 #[doc(hidden)]
 impl PlacementStatus {
     /// Appends the encoding that members and clients share.
     pub fn encode(&self, out: &mut BytesMut) {
-        match self.reason {
-            None => out.put_u8(0),
-            Some(PlacementReason::Elected) => out.put_u8(1),
-            Some(PlacementReason::Zone) => out.put_u8(2),
-            Some(PlacementReason::Priority) => out.put_u8(3),
-            Some(PlacementReason::Latency { estimate }) => {
-                out.put_u8(4);
-                put_duration(out, estimate);
-            }
-            Some(PlacementReason::Operator) => out.put_u8(5),
-            Some(PlacementReason::Waiting { node }) => {
-                out.put_u8(6);
-                out.put_u64_le(node.0);
-            }
-        }
-        put_move(out, self.last_move);
+        self.put(out);
     }
 
     /// Decodes the result of [`encode`](Self::encode).
     pub fn decode(from: &mut Bytes) -> Result<Self, MessageError> {
-        let reason = match from.try_get_u8()? {
-            0 => None,
-            1 => Some(PlacementReason::Elected),
-            2 => Some(PlacementReason::Zone),
-            3 => Some(PlacementReason::Priority),
-            4 => Some(PlacementReason::Latency { estimate: get_duration(from)? }),
-            5 => Some(PlacementReason::Operator),
-            6 => Some(PlacementReason::Waiting { node: NodeId(from.try_get_u64_le()?) }),
-            _ => return Err(MessageError("an unknown reason for a placement")),
-        };
-        Ok(Self { reason, last_move: get_move(from)? })
+        Self::take(from)
     }
 }
 
-fn put_move(out: &mut BytesMut, last_move: Option<LeaderMove>) {
-    out.put_u8(last_move.is_some().into());
-    if let Some(LeaderMove { from, to, generation, reason }) = last_move {
-        out.put_u64_le(from.0);
-        out.put_u64_le(to.0);
-        generation.encode(out);
-        put_move_reason(out, reason);
-    }
-}
+/// The encoding of [`Report::round_trips`].
+type RoundTrips = Map<Plain, Nanoseconds>;
 
-fn get_move(bytes: &mut Bytes) -> Result<Option<LeaderMove>, MessageError> {
-    if bytes.try_get_u8()? == 0 {
-        return Ok(None);
-    }
-    let (from, to) = (NodeId(bytes.try_get_u64_le()?), NodeId(bytes.try_get_u64_le()?));
-    Ok(Some(LeaderMove { from, to, generation: Generation::decode(bytes)?, reason: get_move_reason(bytes)? }))
-}
+/// A [`PlacementReason`], or the kind 0 if there is none.
+struct OptionalReason;
 
-fn put_move_reason(out: &mut BytesMut, reason: MoveReason) {
-    match reason {
-        MoveReason::Zone => out.put_u8(2),
-        MoveReason::Priority => out.put_u8(3),
-        MoveReason::Latency { before, after } => {
-            out.put_u8(4);
-            put_duration(out, before);
-            put_duration(out, after);
+impl Encoding<Option<PlacementReason>> for OptionalReason {
+    fn put(reason: &Option<PlacementReason>, out: &mut BytesMut) {
+        match reason {
+            Some(reason) => reason.put(out),
+            None => 0_u8.put(out),
         }
-        MoveReason::Operator => out.put_u8(5),
+    }
+
+    fn take(from: &mut Bytes) -> Result<Option<PlacementReason>, MessageError> {
+        match u8::take(from)? {
+            0 => Ok(None),
+            kind => Ok(Some(PlacementReason::take_fields(kind, from)?)),
+        }
     }
 }
 
-fn get_move_reason(from: &mut Bytes) -> Result<MoveReason, MessageError> {
-    match from.try_get_u8()? {
-        2 => Ok(MoveReason::Zone),
-        3 => Ok(MoveReason::Priority),
-        4 => Ok(MoveReason::Latency { before: get_duration(from)?, after: get_duration(from)? }),
-        5 => Ok(MoveReason::Operator),
-        _ => Err(MessageError("an unknown reason for a leadership transfer")),
+/// A duration in nanoseconds (`u64`). A longer duration is encoded as `u64::MAX`.
+struct Nanoseconds;
+
+impl Encoding<Duration> for Nanoseconds {
+    fn put(duration: &Duration, out: &mut BytesMut) {
+        (Time::ZERO + *duration).put(out);
     }
-}
 
-/// Appends a duration in nanoseconds, saturating at `u64::MAX`.
-fn put_duration(out: &mut BytesMut, duration: Duration) {
-    out.put_u64_le((Time::ZERO + duration).0);
-}
-
-fn get_duration(from: &mut Bytes) -> Result<Duration, MessageError> {
-    Ok(Duration::from_nanos(from.try_get_u64_le()?))
+    fn take(from: &mut Bytes) -> Result<Duration, MessageError> {
+        Ok(Duration::from_nanos(u64::take(from)?))
+    }
 }

@@ -5,7 +5,7 @@
 
 use std::io::{self, Write};
 
-use consensus_api::Snapshot;
+use consensus_api::{Snapshot, wire};
 
 /// The checksum of a snapshot. All blank states have the default value.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -15,6 +15,8 @@ pub(crate) struct StateChecksum {
     /// The sum of [`BYTE_WEIGHTS`] over all bytes of the snapshot.
     pub(crate) sum: u64,
 }
+
+wire!(StateChecksum { bytes, sum });
 
 impl StateChecksum {
     /// Computes the checksum of `snapshot`.

@@ -15,10 +15,10 @@
 
 use std::collections::BTreeMap;
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{Bytes, BytesMut};
 use consensus_api::health::{Condition, Findings, ProblemKind};
 use consensus_api::{
-    DurableState, Engine, Generation, Index, Message, NodeId, Role, StartError, StoreId, Time,
+    DurableState, Engine, Generation, Index, Message, NodeId, Role, StartError, StoreId, Time, Wire,
 };
 
 use crate::message::attachment::Attachment;
@@ -245,19 +245,18 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
 /// Sends a `DurableStates` message with `states` of `store`.
 fn send_states(to: NodeId, store: StoreId, states: &[DurableState], cx: &mut Context) {
-    let mut body = Vec::with_capacity(size_of_val(states));
+    let mut body = BytesMut::with_capacity(size_of_val(states));
     for state in states {
-        state.generation.encode(&mut body);
-        body.put_u64_le(state.index.0);
+        state.put(&mut body);
     }
-    cx.send_with(to, &NodeMessage::DurableStates { of: store }, Bytes::from(body).into(), None);
+    cx.send_with(to, &NodeMessage::DurableStates { of: store }, body.freeze().into(), None);
 }
 
 /// Decodes `N` states. Ignores the bytes that a later release may append.
 fn decode_states<const N: usize>(mut body: Bytes) -> Option<[DurableState; N]> {
     let mut states = [DurableState::default(); N];
     for state in &mut states {
-        *state = DurableState::new(Generation::decode(&mut body).ok()?, Index(body.try_get_u64_le().ok()?));
+        *state = DurableState::take(&mut body).ok()?;
     }
     Some(states)
 }
@@ -293,6 +292,8 @@ fn rollback_remedy(node: NodeId) -> String {
 
 #[cfg(test)]
 mod tests {
+    use consensus_api::Generation;
+
     use super::*;
     use crate::fixtures::hex;
 

@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
-use consensus_api::{Entry, EntryKind, LogTime, PROTOCOL_VERSION, ProposalId, Time, record};
+use bytes::BufMut;
+use consensus_api::{Entry, EntryKind, Frame, LogTime, PROTOCOL_VERSION, ProposalId, Time, record};
 
+use super::encoding::SEPARATE_HEADER;
 use super::*;
 use crate::fixtures::hex;
+use crate::message::attachment::Attachment;
 use crate::message::placement::{Rank, Report};
 use crate::placement_status::{LeaderMove, MoveReason, PlacementReason, PlacementStatus};
 
@@ -253,7 +256,7 @@ fn encoding_protocol_version_1_matches_golden_bytes() {
     // Every kind that the decoder knows has golden bytes.
     for kind in 0..SEPARATE_HEADER {
         let noise = Bytes::from([&[kind][..], &[0; 100]].concat());
-        let is_known = decode_head(noise) != Err(MessageError("unknown kind"));
+        let is_known = decode_head(noise) != Err(MessageError("unknown kind of PeerMessage"));
         let has_golden_bytes = golden().iter().any(|(message, _)| encode_head(message)[0] == kind);
         assert_eq!(is_known, has_golden_bytes, "kind {kind}");
         assert!(!is_known || kind != 19, "kind 19 is a bundle between hosts");

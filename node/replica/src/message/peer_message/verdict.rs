@@ -1,8 +1,9 @@
 //! [`StoreVerdict`]: a node's response to a store that sends as a member. A *store* is a node's disk, identified by a random ID.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
+use consensus_api::internal::{Encoding, Zeros};
 use consensus_api::mutation::mutated;
-use consensus_api::{Index, MessageError, StoreId};
+use consensus_api::{Index, MessageError, StoreId, Wire, wire};
 
 /// The sender's record of the receiver's store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -29,30 +30,26 @@ impl StoreVerdict {
     }
 }
 
-/// Encodes a verdict: 1 byte for the kind, and 16 bytes for a store ID or an index.
-pub(super) fn put(out: &mut BytesMut, verdict: StoreVerdict) {
-    let (kind, store) = match verdict {
-        StoreVerdict::Bootstrapping => (1, StoreId::default()),
-        StoreVerdict::KnownBy(store) => (2, store),
-        StoreVerdict::Awaited => (3, StoreId::default()),
-        StoreVerdict::Unknown { as_of } => (4, StoreId(u128::from(as_of.0))),
-        StoreVerdict::KnownSince { as_of } => (5, StoreId(u128::from(as_of.0))),
-    };
-    out.put_u8(kind);
-    out.put_u128_le(store.0);
-}
+wire!(enum StoreVerdict {
+    1 + Zeros<16> => Bootstrapping {},
+    2 => KnownBy { 0: store },
+    3 + Zeros<16> => Awaited {},
+    4 => Unknown { as_of as WideIndex },
+    5 => KnownSince { as_of as WideIndex },
+});
 
-/// Decodes a verdict.
-pub(super) fn get(from: &mut Bytes) -> Result<StoreVerdict, MessageError> {
-    match (from.try_get_u8()?, StoreId(from.try_get_u128_le()?)) {
-        (2, store) => Ok(StoreVerdict::KnownBy(store)),
-        (1, StoreId(0)) => Ok(StoreVerdict::Bootstrapping),
-        (3, StoreId(0)) => Ok(StoreVerdict::Awaited),
-        (kind @ (4 | 5), StoreId(index)) => match (kind, u64::try_from(index).map(Index)) {
-            (4, Ok(as_of)) => Ok(StoreVerdict::Unknown { as_of }),
-            (_, Ok(as_of)) => Ok(StoreVerdict::KnownSince { as_of }),
-            (_, Err(_)) => Err(MessageError("an entry index is out of range")),
-        },
-        _ => Err(MessageError("an unknown verdict")),
+/// An index as a `u128`, so that all verdicts have the same size.
+struct WideIndex;
+
+impl Encoding<Index> for WideIndex {
+    fn put(index: &Index, out: &mut BytesMut) {
+        u128::from(index.0).put(out);
+    }
+
+    fn take(from: &mut Bytes) -> Result<Index, MessageError> {
+        match u64::try_from(u128::take(from)?) {
+            Ok(index) => Ok(Index(index)),
+            Err(_) => Err(MessageError("an entry index is out of range")),
+        }
     }
 }

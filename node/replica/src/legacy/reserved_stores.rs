@@ -1,0 +1,60 @@
+//! [`Subject`]: four peer messages, each as a store verdict for a reserved store ID.
+//!
+//! A verdict consists of the store that it is for, its kind (one byte), and 16 bytes. A member
+//! drops a verdict for another store than its own, so an older member drops these messages. Real
+//! store IDs are random, and do not collide with the reserved IDs.
+
+use bytes::{Bytes, BytesMut};
+use consensus_api::{MessageError, StoreId, Wire};
+
+const HELLO: StoreId = StoreId(u128::from_le_bytes(*b"hello of cluster"));
+const VERSION: StoreId = StoreId(u128::from_le_bytes(*b"version of node:"));
+const STATE_CHECKSUM: StoreId = StoreId(u128::from_le_bytes(*b"state of founder"));
+const DURABLE_STATES: StoreId = StoreId(u128::from_le_bytes(*b"states of store:"));
+
+/// The kind of verdict that follows a reserved ID. Only after this kind may the 16 bytes have any
+/// value.
+const VERDICT_KIND: u8 = 2;
+
+/// The start of a peer message of kind 11, which says what the message is about.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Subject {
+    /// A verdict for this store follows.
+    Store(StoreId),
+    /// The message only carries a hello as its attachment. 16 zeros follow.
+    Hello,
+    /// The sender's version follows, in 16 bytes.
+    Version,
+    /// The checksum of the sender's initial state follows, in 16 bytes.
+    StateChecksum,
+    /// The attachment holds durable states. The ID of their store follows.
+    DurableStates,
+}
+
+impl Wire for Subject {
+    fn put(&self, out: &mut BytesMut) {
+        let reserved = match self {
+            Self::Store(store) => return store.put(out),
+            Self::Hello => HELLO,
+            Self::Version => VERSION,
+            Self::StateChecksum => STATE_CHECKSUM,
+            Self::DurableStates => DURABLE_STATES,
+        };
+        reserved.put(out);
+        VERDICT_KIND.put(out);
+    }
+
+    fn take(from: &mut Bytes) -> Result<Self, MessageError> {
+        let subject = match StoreId::take(from)? {
+            HELLO => Self::Hello,
+            VERSION => Self::Version,
+            STATE_CHECKSUM => Self::StateChecksum,
+            DURABLE_STATES => Self::DurableStates,
+            store => return Ok(Self::Store(store)),
+        };
+        if u8::take(from)? != VERDICT_KIND {
+            return Err(MessageError("an unknown message for a reserved store"));
+        }
+        Ok(subject)
+    }
+}

@@ -1,0 +1,225 @@
+//! The encoding of a [`PeerMessage`] as a frame. `docs/wire-format.md` is the specification.
+
+use bytes::{Bytes, BytesMut};
+use consensus_api::internal::{Encoding, Padded, Rest, Variants, ZeroIsNone, Zeros};
+use consensus_api::{Frame, Incarnation, Message, MessageError, ReadId, SnapshotMark, StoreId, Wire, wire};
+
+use crate::cluster_version::ClusterVersion;
+use crate::legacy::clock_query::{ReadOrQuery, time_of_query};
+use crate::legacy::reserved_stores::Subject;
+use crate::message::attachment::Attachment;
+use crate::message::peer_message::{
+    ClockMessage, ClockReading, ForwardRefusal, PeerMessage, TransferProgress,
+};
+use crate::message::placement::{self, PlacementMessage};
+
+/// Flag in the first byte of a frame's head: the head ends with the first entry's header, and the
+/// frame's body begins with that entry's body.
+pub(super) const SEPARATE_HEADER: u8 = 0x80;
+
+// The kinds that have no row in the table.
+const READ: u8 = 4;
+const READ_RESPONSE: u8 = 5;
+const VERDICT: u8 = 11;
+const CLOCK_READING: u8 = 15;
+
+wire!(enum PeerMessage<M: Message> {
+    1 => Engine { 0: message as EngineMessage },
+    2 => Forward { generation },
+    3 => ForwardRefused { incarnation, sequence, reason },
+    6 => Chunk { total, offset, mark as MarkFields },
+    7 => ChunkAck { index, offset },
+    8 => AdminRequest { generation, incarnation, sequence, request },
+    9 => AdminRequestEnded { incarnation, sequence, outcome },
+    10 => StoreQuery {},
+    12 => SnapshotDelegated { to, least },
+    13 => SnapshotProgress { to, progress },
+    14 => Readmit { lost },
+    16 => MembersWanted {},
+    17 => Members { 0: members as Rest },
+    18 => PayloadSchema { 0: schema as Rest },
+    // 19 is a bundle between hosts.
+    20 => Applied { 0: index },
+    23 => HealthQuery { survey },
+    24 => HealthReport { survey },
+} put(out) {
+    Self::Read { incarnation, id, lease } => {
+        put_read(*incarnation, ReadOrQuery::Read { id: *id, lease: *lease }, out)
+    }
+    Self::Clocks(ClockMessage::Query { incarnation, asked }) => {
+        put_read(*incarnation, ReadOrQuery::ClockQuery { asked: *asked }, out)
+    }
+    Self::ReadResponse { incarnation, id, index } => {
+        incarnation.put(out);
+        id.put(out);
+        Padded::put(index, out);
+        READ_RESPONSE
+    }
+    Self::Clocks(ClockMessage::Reading { incarnation, asked, reading }) => {
+        incarnation.put(out);
+        asked.put(out);
+        reading.put(out);
+        CLOCK_READING
+    }
+    Self::StoreVerdict { asked, verdict } => put_verdict(Subject::Store(*asked), verdict, out),
+    Self::Hello => put_verdict(Subject::Hello, &[0_u8; 16], out),
+    Self::StateChecksum(checksum) => put_verdict(Subject::StateChecksum, checksum, out),
+    Self::DurableStates { of } => put_verdict(Subject::DurableStates, of, out),
+    Self::Version { version, asks, schema, supports_placement, supports_health } => {
+        let flags = [*asks, *supports_placement, *supports_health, false].map(u8::from);
+        put_verdict(Subject::Version, &VersionFields { version: *version, flags, schema: *schema }, out)
+    }
+    Self::Placement(message) => message.put_fields(out),
+} take(from) {
+    READ => take_read(from)?,
+    READ_RESPONSE => take_read_response(from)?,
+    CLOCK_READING => Self::Clocks(ClockMessage::Reading {
+        incarnation: Wire::take(from)?,
+        asked: Wire::take(from)?,
+        reading: Wire::take(from)?,
+    }),
+    VERDICT => take_verdict(from)?,
+    kind @ (placement::REPORT | placement::FROM_LEADER) => {
+        Self::Placement(PlacementMessage::take_fields(kind, from)?)
+    }
+});
+
+wire!(enum ForwardRefusal {
+    1 => NotLeader {},
+    2 => ClockAhead {},
+    3 => StorageFull {},
+});
+
+wire!(enum TransferProgress {
+    1 + Zeros<8> => InProgress {},
+    2 => Sent { 0: upto },
+    3 + Zeros<8> => Failed {},
+});
+
+wire!(ClockReading { wall as ZeroIsNone, log as ZeroIsNone });
+
+/// The encoding of a [`SnapshotMark`] at the end of a message.
+struct MarkFields;
+
+wire!(MarkFields for SnapshotMark { index, generation, membership as Rest });
+
+/// The fields of a [`PeerMessage::Version`] in their encoded form.
+struct VersionFields {
+    version: ClusterVersion,
+    /// `asks`, `supports_placement` and `supports_health`, each in the lowest bit of a byte, and an
+    /// unused byte.
+    flags: [u8; 4],
+    schema: u32,
+}
+
+wire!(VersionFields { version, flags, schema });
+
+/// The engine's own encoding of its message, which takes up the rest of the head.
+struct EngineMessage;
+
+impl<M: Message> Encoding<M> for EngineMessage {
+    fn put(message: &M, out: &mut BytesMut) {
+        message.encode(out);
+    }
+
+    fn take(from: &mut Bytes) -> Result<M, MessageError> {
+        M::decode(std::mem::take(from))
+    }
+}
+
+impl<M: Message> PeerMessage<M> {
+    /// Encodes this message and its attachment as a frame from `store`. `out` is a scratch buffer.
+    pub(crate) fn to_frame(&self, store: StoreId, attachment: Attachment, out: &mut BytesMut) -> Frame {
+        let kind_at = out.len();
+        0_u8.put(out);
+        store.put(out);
+        let mut kind = self.put_fields(out);
+        if attachment.has_header() {
+            kind |= SEPARATE_HEADER;
+        }
+        out[kind_at] = kind;
+        let body = attachment.split(out);
+        Frame { head: out.split().freeze(), body }
+    }
+
+    /// Decodes a frame into the sender's store ID, the message and its attachment.
+    pub(crate) fn from_frame(
+        Frame { mut head, body }: Frame,
+    ) -> Result<(StoreId, Self, Attachment), MessageError> {
+        let kind = u8::take(&mut head)?;
+        let store = StoreId::take(&mut head)?;
+        if kind & SEPARATE_HEADER == 0 {
+            return Ok((store, Self::decode(kind, head)?, body.into()));
+        }
+        let header = *head.last_chunk().ok_or(MessageError("the header of its entry is cut short"))?;
+        head.truncate(head.len() - header.len());
+        match Self::decode(kind & !SEPARATE_HEADER, head)? {
+            message @ (Self::Engine(_) | Self::Forward { .. }) => {
+                Ok((store, message, Attachment::with_header(header, body)))
+            }
+            _ => Err(MessageError("this kind of message has no entries")),
+        }
+    }
+
+    /// Decodes the message of `kind`, which must take up all of `fields`.
+    fn decode(kind: u8, mut fields: Bytes) -> Result<Self, MessageError> {
+        let message = Self::take_fields(kind, &mut fields)?;
+        if fields.is_empty() { Ok(message) } else { Err(MessageError("bytes are left over")) }
+    }
+}
+
+/// Appends the fields of a read or of a clock query, and returns their kind.
+fn put_read(incarnation: Incarnation, request: ReadOrQuery, out: &mut BytesMut) -> u8 {
+    incarnation.put(out);
+    request.put(out);
+    READ
+}
+
+/// Decodes a read or a clock query.
+fn take_read<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageError> {
+    let incarnation = Incarnation::take(from)?;
+    Ok(match ReadOrQuery::take(from)? {
+        ReadOrQuery::Read { id, lease } => PeerMessage::Read { incarnation, id, lease },
+        ReadOrQuery::ClockQuery { asked } => PeerMessage::Clocks(ClockMessage::Query { incarnation, asked }),
+    })
+}
+
+/// Decodes a read response, or the response of release 0.1.0 to a clock query.
+fn take_read_response<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageError> {
+    let incarnation = Incarnation::take(from)?;
+    let id = ReadId::take(from)?;
+    let index = Padded::take(from)?;
+    Ok(match time_of_query(id) {
+        Some(asked) => PeerMessage::Clocks(ClockMessage::Reading {
+            incarnation,
+            asked,
+            reading: ClockReading::default(),
+        }),
+        None => PeerMessage::ReadResponse { incarnation, id, index },
+    })
+}
+
+/// Appends the fields of a message that has the kind of a store verdict, and returns that kind.
+fn put_verdict(subject: Subject, fields: &impl Wire, out: &mut BytesMut) -> u8 {
+    subject.put(out);
+    fields.put(out);
+    VERDICT
+}
+
+/// Decodes a message that has the kind of a store verdict.
+fn take_verdict<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageError> {
+    Ok(match Subject::take(from)? {
+        Subject::Store(asked) => PeerMessage::StoreVerdict { asked, verdict: Wire::take(from)? },
+        Subject::Hello => {
+            Zeros::<16>::take(from)?;
+            PeerMessage::Hello
+        }
+        Subject::StateChecksum => PeerMessage::StateChecksum(Wire::take(from)?),
+        Subject::DurableStates => PeerMessage::DurableStates { of: Wire::take(from)? },
+        Subject::Version => {
+            let VersionFields { version, flags, schema } = Wire::take(from)?;
+            let [asks, supports_placement, supports_health, _] = flags.map(|byte| byte & 1 != 0);
+            PeerMessage::Version { version, asks, schema, supports_placement, supports_health }
+        }
+    })
+}
