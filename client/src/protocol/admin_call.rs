@@ -1,12 +1,13 @@
 //! [`AdminCall`]: administrative requests and their encoding.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
-use consensus_api::{Membership, NodeId};
+use bytes::{Bytes, BytesMut};
+use consensus_api::internal::{Encoding, Padded, Rest, Unused};
+use consensus_api::{Membership, NodeId, Wire, wire};
 
 use crate::protocol::permission::Permission;
 use crate::protocol::wire::WireError;
 
-/// An administrative request to a member. `decode` lists the wire number of each variant.
+/// An administrative request to a member.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum AdminCall {
     Status,
@@ -77,67 +78,86 @@ impl AdminCall {
             Self::Status | Self::Members | Self::Groups | Self::NoopRead | Self::Health | Self::Extensions
         )
     }
+}
 
-    pub(crate) fn encode(&self, out: &mut BytesMut) {
-        let (kind, node, address) = match self {
-            Self::Status => (1, None, ""),
-            Self::Members => (2, None, ""),
-            Self::AddLearner { node, address } => (3, Some(node), address.as_str()),
-            Self::Promote { node } => (4, Some(node), ""),
-            Self::Remove { node, forced: false } => (5, Some(node), ""),
-            Self::Remove { node, forced: true } => (6, Some(node), ""),
-            Self::SetAddress { node, address } => (7, Some(node), address.as_str()),
-            Self::TransferLeadership { to } => (8, to.as_ref(), ""),
-            Self::TakeSnapshot => (9, None, ""),
-            Self::Backup { is_local: false } => (10, None, ""),
-            Self::Backup { is_local: true } => (11, None, ""),
-            Self::Restore => (12, None, ""),
-            Self::AwaitsBackup => (13, None, ""),
-            Self::Groups => (14, None, ""),
-            Self::NoopWrite { .. } => (15, None, ""),
-            Self::NoopRead => (16, None, ""),
-            Self::Health => (17, None, ""),
-            Self::Extensions => (18, None, ""),
-            Self::Digest { .. } => (19, None, ""),
-        };
-        out.put_u8(kind);
-        out.put_u8(u8::from(node.is_some()));
-        out.put_u64_le(node.map_or(0, |node| node.0));
-        out.put_slice(address.as_bytes());
-        match self {
-            Self::NoopWrite { padding } => out.put_slice(padding),
-            Self::Digest { marker } => out.put_slice(marker),
-            _ => {}
-        }
+// After its kind, every call has an optional node of a fixed size.
+wire!(enum AdminCall {
+    1 + NoNode => Status {},
+    2 + NoNode => Members {},
+    3 => AddLearner { node as RequiredNode, address as Address },
+    4 => Promote { node as RequiredNode },
+    7 => SetAddress { node as RequiredNode, address as Address },
+    8 => TransferLeadership { to as Padded },
+    9 + NoNode => TakeSnapshot {},
+    12 + NoNode => Restore {},
+    13 + NoNode => AwaitsBackup {},
+    14 + NoNode => Groups {},
+    15 + NoNode => NoopWrite { padding as Rest },
+    16 + NoNode => NoopRead {},
+    17 + NoNode => Health {},
+    18 + NoNode => Extensions {},
+    19 + NoNode => Digest { marker as Marker },
+} put(out) {
+    Self::Remove { node, forced } => {
+        RequiredNode::put(node, out);
+        if *forced { 6 } else { 5 }
+    }
+    Self::Backup { is_local } => {
+        NoNode::put(&(), out);
+        if *is_local { 11 } else { 10 }
+    }
+} take(from) {
+    kind @ (5 | 6) => Self::Remove { node: RequiredNode::take(from)?, forced: kind == 6 },
+    kind @ (10 | 11) => {
+        NoNode::take(from)?;
+        Self::Backup { is_local: kind == 11 }
+    }
+});
+
+/// The flag and the ID of the optional node, in a call that does not use them.
+type NoNode = Unused<9>;
+
+/// The optional node, in a call that requires it.
+struct RequiredNode;
+
+impl Encoding<NodeId> for RequiredNode {
+    fn put(node: &NodeId, out: &mut BytesMut) {
+        Padded::put(&Some(*node), out);
     }
 
-    pub(crate) fn decode(mut from: Bytes) -> Result<Self, WireError> {
-        let (kind, names_node, id) = (from.try_get_u8()?, from.try_get_u8()? != 0, from.try_get_u64_le()?);
-        let node = || if names_node { Ok(NodeId(id)) } else { Err(WireError("an admin call names no node")) };
-        let address = || match std::str::from_utf8(&from) {
+    fn take(from: &mut Bytes) -> Result<NodeId, WireError> {
+        let node: Option<NodeId> = Padded::take(from)?;
+        node.ok_or(WireError("an admin call names no node"))
+    }
+}
+
+/// A member's address, which takes up the rest of the call.
+struct Address;
+
+impl Encoding<String> for Address {
+    fn put(address: &String, out: &mut BytesMut) {
+        Rest::put(address, out);
+    }
+
+    fn take(from: &mut Bytes) -> Result<String, WireError> {
+        let bytes: Bytes = Rest::take(from)?;
+        match std::str::from_utf8(&bytes) {
             Ok(address) if address.len() <= Membership::ADDRESS_BYTES_MAX => Ok(address.to_owned()),
             _ => Err(WireError("an admin call has no valid address")),
-        };
-        Ok(match kind {
-            1 => Self::Status,
-            2 => Self::Members,
-            3 => Self::AddLearner { node: node()?, address: address()? },
-            4 => Self::Promote { node: node()? },
-            5 | 6 => Self::Remove { node: node()?, forced: kind == 6 },
-            7 => Self::SetAddress { node: node()?, address: address()? },
-            8 => Self::TransferLeadership { to: node().ok() },
-            9 => Self::TakeSnapshot,
-            10 | 11 => Self::Backup { is_local: kind == 11 },
-            12 => Self::Restore,
-            13 => Self::AwaitsBackup,
-            14 => Self::Groups,
-            15 => Self::NoopWrite { padding: from },
-            16 => Self::NoopRead,
-            17 => Self::Health,
-            18 => Self::Extensions,
-            19 => Self::Digest { marker: from[..].try_into().map_err(|_| WireError("an invalid marker"))? },
-            _ => return Err(WireError("an unknown admin call")),
-        })
+        }
+    }
+}
+
+/// The marker of a comparison, which takes up the rest of the call.
+struct Marker;
+
+impl Encoding<[u8; 16]> for Marker {
+    fn put(marker: &[u8; 16], out: &mut BytesMut) {
+        marker.put(out);
+    }
+
+    fn take(from: &mut Bytes) -> Result<[u8; 16], WireError> {
+        Wire::take_all(Rest::take(from)?)
     }
 }
 
@@ -149,7 +169,7 @@ mod tests {
 
     fn encoded(call: &AdminCall) -> Bytes {
         let mut out = BytesMut::new();
-        call.encode(&mut out);
+        call.put(&mut out);
         out.freeze()
     }
 
@@ -178,7 +198,7 @@ mod tests {
             AdminCall::Extensions,
             AdminCall::Digest { marker: [7; 16] },
         ] {
-            assert_eq!(AdminCall::decode(encoded(&call)), Ok(call));
+            assert_eq!(AdminCall::take_all(encoded(&call)), Ok(call));
         }
     }
 
@@ -186,13 +206,13 @@ mod tests {
     fn decode_oversized_address_fails() {
         let address = "x".repeat(Membership::ADDRESS_BYTES_MAX + 1);
         let call = AdminCall::SetAddress { node: NodeId(1), address };
-        assert!(AdminCall::decode(encoded(&call)).is_err());
+        assert!(AdminCall::take_all(encoded(&call)).is_err());
     }
 
     proptest! {
         #[test]
         fn decode_arbitrary_bytes_never_panics(kind in 0..21_u8, noise: Vec<u8>) {
-            let _ = AdminCall::decode([&[kind], &noise[..]].concat().into());
+            let _ = AdminCall::take_all([&[kind], &noise[..]].concat().into());
         }
     }
 }

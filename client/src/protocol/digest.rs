@@ -1,7 +1,7 @@
-//! [`ReplicaDigest`], and its encoding: `u64` node, `u64` index, `u128` digest.
+//! [`ReplicaDigest`], and its encoding.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
-use consensus_api::{Index, NodeId};
+use bytes::{Bytes, BytesMut};
+use consensus_api::{Index, NodeId, Wire, wire};
 
 use crate::protocol::wire::WireError;
 
@@ -17,17 +17,18 @@ pub struct ReplicaDigest {
     pub digest: u128,
 }
 
+wire!(ReplicaDigest { node, index, digest });
+
 impl ReplicaDigest {
+    /// Returns the response to a request for the digest.
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
-        out.put_u64_le(self.node.0);
-        out.put_u64_le(self.index.0);
-        out.put_u128_le(self.digest);
+        self.put(&mut out);
         out.freeze()
     }
 
+    /// Decodes the response to a request for the digest. Ignores further bytes.
     pub(crate) fn decode(mut from: Bytes) -> Result<Self, WireError> {
-        let (node, index) = (NodeId(from.try_get_u64_le()?), Index(from.try_get_u64_le()?));
-        Ok(Self { node, index, digest: from.try_get_u128_le()? })
+        Self::take(&mut from)
     }
 }

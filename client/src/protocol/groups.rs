@@ -4,11 +4,12 @@
 //! list of groups   u32 group   text role, empty if none   u8 0, or u8 1 and u64 leader   u64 term   u64 applied   u8 has stopped
 //! ```
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
-use consensus_api::{GroupId, Index, NodeId, Role};
+use bytes::{Bytes, BytesMut};
+use consensus_api::internal::{Encoding, Flag, List, Optional, Plain};
+use consensus_api::{GroupId, Index, NodeId, Role, wire};
 use node::Status;
 
-use crate::protocol::status::{ROLES, get_list, get_option, get_text, put_list, put_option, put_text};
+use crate::protocol::status::RoleName;
 use crate::protocol::wire::WireError;
 
 /// Summary of a group's replica on a host. Returned by [`AdminClient::groups`](crate::AdminClient::groups).
@@ -48,30 +49,18 @@ impl GroupStatus {
     }
 }
 
+wire!(GroupStatus { group, role as RoleName, leader as Optional, term, applied, has_stopped as Flag });
+
+/// Returns the response to a request for the groups.
 pub(crate) fn encode(groups: &[GroupStatus]) -> Bytes {
     let mut out = BytesMut::new();
-    put_list(groups, &mut out, |status, out| {
-        out.put_u32_le(status.group.0);
-        put_text(status.role.map_or("", |role| role.as_str()), out);
-        put_option(status.leader, out, |leader, out| out.put_u64_le(leader.0));
-        out.put_u64_le(status.term);
-        out.put_u64_le(status.applied.0);
-        out.put_u8(status.has_stopped.into());
-    });
+    List::<Plain>::put(&groups.to_vec(), &mut out);
     out.freeze()
 }
 
+/// Decodes the response to a request for the groups. Ignores further bytes.
 pub(crate) fn decode(mut from: Bytes) -> Result<Vec<GroupStatus>, WireError> {
-    get_list(&mut from, |from| {
-        let (group, name) = (GroupId(from.try_get_u32_le()?), get_text(from)?);
-        let role = ROLES.into_iter().find(|known| known.as_str() == name);
-        if role.is_none() && !name.is_empty() {
-            return Err(WireError("an unknown role"));
-        }
-        let leader = get_option(from, |from| Ok(NodeId(from.try_get_u64_le()?)))?;
-        let (term, applied) = (from.try_get_u64_le()?, Index(from.try_get_u64_le()?));
-        Ok(GroupStatus { group, role, leader, term, applied, has_stopped: from.try_get_u8()? != 0 })
-    })
+    List::<Plain>::take(&mut from)
 }
 
 #[cfg(test)]

@@ -18,18 +18,18 @@
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
+use consensus_api::internal::{Encoding, Flag, List, Optional, Text, WithLength, ZeroIsNone};
 use consensus_api::{
-    ClusterId, ConnectionState, EngineName, Generation, Index, Membership, NodeId, PeerConnection,
-    PeerProgress, PeerRefusal, PeerRefusalKind, Role, StoreId,
+    ClusterId, ConnectionState, EngineName, PeerConnection, PeerProgress, PeerRefusal, PeerRefusalKind, Role,
+    Wire, wire,
 };
 use node::{PlacementStatus, Removal, Status, StoreRefusal};
 
 use crate::lock::lock;
 use crate::protocol::wire::WireError;
 
-pub(super) const ROLES: [Role; 5] =
-    [Role::Leader, Role::Follower, Role::Candidate, Role::Learner, Role::Peer];
+const ROLES: [Role; 5] = [Role::Leader, Role::Follower, Role::Candidate, Role::Learner, Role::Peer];
 const CONNECTION_STATES: [(ConnectionState, &str); 3] = [
     (ConnectionState::Untried, "untried"),
     (ConnectionState::Open, "open"),
@@ -52,138 +52,170 @@ const KINDS: [PeerRefusalKind; 13] = [
     PeerRefusalKind::OutOfReach,
 ];
 
+// The encodings of the structs. These belong to other crates, so they cannot implement `Wire` here.
+struct StatusFields;
+struct ProgressFields;
+struct ConnectionFields;
+struct PeerRefusalFields;
+struct StoreRefusalFields;
+struct RemovalFields;
+
+wire!(StatusFields for Status {
+    node,
+    engine as InternedName,
+    role as RoleName,
+    generation,
+    leader as Optional,
+    last,
+    commit,
+    applied,
+    snapshot,
+    membership as WithLength,
+    peers as List<ProgressFields>,
+    connections as List<ConnectionFields>,
+    refused_stores as List<StoreRefusalFields>,
+    removed as Optional<RemovalFields>,
+    notes as List<Text>,
+    stopped as Optional<Text>,
+});
+wire!(ProgressFields for PeerProgress { peer, matched, next, inflight_bytes as Size, needs_snapshot as Flag });
+wire!(ConnectionFields for PeerConnection {
+    peer,
+    address as Text,
+    reach as StateName,
+    calls as Flag,
+    refusal as Optional<PeerRefusalFields>,
+});
+wire!(PeerRefusalFields for PeerRefusal { kind as KindNumber, reason as Text });
+wire!(StoreRefusalFields for StoreRefusal { node, known, found });
+wire!(RemovalFields for Removal { at, told_by as ZeroIsNone });
+
+/// Returns the response to a request for the status.
 pub(crate) fn encode(
     status: &Status,
     cluster_id: Option<ClusterId>,
     placement: Option<PlacementStatus>,
 ) -> Bytes {
     let mut out = BytesMut::new();
-    out.put_u64_le(status.node.0);
-    put_text(status.engine.0, &mut out);
-    put_text(status.role.as_str(), &mut out);
-    status.generation.encode(&mut out);
-    put_option(status.leader, &mut out, |leader, out| out.put_u64_le(leader.0));
-    for index in [status.last, status.commit, status.applied, status.snapshot] {
-        out.put_u64_le(index.0);
-    }
-    let membership = status.membership.encode();
-    out.put_u32_le(membership.len() as u32);
-    out.put_slice(&membership);
-    put_list(&status.peers, &mut out, |peer, out| {
-        for number in [peer.peer.0, peer.matched.0, peer.next.0, peer.inflight_bytes as u64] {
-            out.put_u64_le(number);
-        }
-        out.put_u8(peer.needs_snapshot.into());
-    });
-    put_list(&status.connections, &mut out, |connection, out| {
-        out.put_u64_le(connection.peer.0);
-        put_text(&connection.address, out);
-        let reach = CONNECTION_STATES.iter().find(|(reach, _)| *reach == connection.reach);
-        put_text(reach.map_or("", |(_, name)| name), out);
-        out.put_u8(connection.calls.into());
-        put_option(connection.refusal.as_ref(), out, |refusal, out| {
-            out.put_u8(KINDS.iter().position(|kind| *kind == refusal.kind).unwrap_or(0) as u8);
-            put_text(&refusal.reason, out);
-        });
-    });
-    put_list(&status.refused_stores, &mut out, |refusal, out| {
-        out.put_u64_le(refusal.node.0);
-        out.put_u128_le(refusal.known.0);
-        out.put_u128_le(refusal.found.0);
-    });
-    put_option(status.removed, &mut out, |removal, out| {
-        out.put_u64_le(removal.at.0);
-        out.put_u64_le(removal.told_by.map_or(0, |node| node.0));
-    });
-    put_list(&status.notes, &mut out, |note, out| put_text(note, out));
-    put_option(status.stopped.as_ref(), &mut out, |cause, out| put_text(cause, out));
+    StatusFields::put(status, &mut out);
     if let Some(id) = cluster_id {
-        out.put_slice(&id.0);
-        placement.iter().for_each(|placement| placement.encode(&mut out));
+        id.put(&mut out);
+        if let Some(placement) = placement {
+            placement.put(&mut out);
+        }
     }
     out.freeze()
 }
 
+/// Decodes the status in a response, and ignores the fields after it.
 pub(crate) fn decode(mut from: Bytes) -> Result<Status, WireError> {
-    get_status(&mut from)
+    StatusFields::take(&mut from)
 }
 
+/// Decodes the cluster ID that follows the status in a response, if the response has one.
 pub(crate) fn decode_cluster_id(mut from: Bytes) -> Result<Option<ClusterId>, WireError> {
-    get_status(&mut from)?;
-    Ok(from.first_chunk().copied().map(ClusterId))
+    StatusFields::take(&mut from)?;
+    Ok(ClusterId::take(&mut from).ok())
 }
 
+/// Decodes the state of leader placement that follows the cluster ID, if the response has both.
 pub(crate) fn decode_placement(mut from: Bytes) -> Result<Option<PlacementStatus>, WireError> {
-    get_status(&mut from)?;
-    if from.len() <= size_of::<ClusterId>() {
+    StatusFields::take(&mut from)?;
+    if ClusterId::take(&mut from).is_err() || from.is_empty() {
         return Ok(None);
     }
-    from.advance(size_of::<ClusterId>());
-    PlacementStatus::decode(&mut from).map(Some).map_err(|_| WireError("no valid state of leader placement"))
+    PlacementStatus::take(&mut from).map(Some)
 }
 
-fn get_status(from: &mut Bytes) -> Result<Status, WireError> {
-    let node = NodeId(from.try_get_u64_le()?);
-    let engine = EngineName(engine_name(get_text(from)?)?);
-    let role = get_text(from)?;
-    let role = ROLES.into_iter().find(|known| known.as_str() == role).ok_or(WireError("an unknown role"))?;
-    let generation = Generation::decode(from)?;
-    let leader = get_option(from, |from| Ok(NodeId(from.try_get_u64_le()?)))?;
-    let mut index = || Ok::<_, WireError>(Index(from.try_get_u64_le()?));
-    let (last, commit, applied, snapshot) = (index()?, index()?, index()?, index()?);
-    let membership = Membership::decode(&get_bytes(from)?).map_err(|_| WireError("no valid membership"))?;
-    let peers = get_list(from, |from| {
-        Ok(PeerProgress {
-            peer: NodeId(from.try_get_u64_le()?),
-            matched: Index(from.try_get_u64_le()?),
-            next: Index(from.try_get_u64_le()?),
-            inflight_bytes: from.try_get_u64_le()? as usize,
-            needs_snapshot: from.try_get_u8()? != 0,
-        })
-    })?;
-    let connections = get_list(from, |from| {
-        let (peer, address, reach) =
-            (NodeId(from.try_get_u64_le()?), get_text(from)?.into(), get_text(from)?);
-        let reach = CONNECTION_STATES
-            .iter()
-            .find(|(_, name)| *name == reach)
-            .map_or(ConnectionState::Untried, |(reach, _)| *reach);
-        let calls = from.try_get_u8()? != 0;
-        let refusal = get_option(from, |from| {
-            let kind = KINDS.get(usize::from(from.try_get_u8()?)).copied();
-            Ok(PeerRefusal { kind: kind.unwrap_or(PeerRefusalKind::Other), reason: get_text(from)?.into() })
-        })?;
-        Ok(PeerConnection { peer, address, reach, calls, refusal })
-    })?;
-    let refused_stores = get_list(from, |from| {
-        let node = NodeId(from.try_get_u64_le()?);
-        let (known, found) = (StoreId(from.try_get_u128_le()?), StoreId(from.try_get_u128_le()?));
-        Ok(StoreRefusal { node, known, found })
-    })?;
-    let removed = get_option(from, |from| {
-        let (at, by) = (Index(from.try_get_u64_le()?), from.try_get_u64_le()?);
-        Ok(Removal { at, told_by: (by > 0).then_some(NodeId(by)) })
-    })?;
-    let notes = get_list(from, get_text)?;
-    let stopped = get_option(from, |from| Ok(get_text(from)?.into()))?;
-    Ok(Status {
-        node,
-        engine,
-        role,
-        generation,
-        leader,
-        last,
-        commit,
-        applied,
-        snapshot,
-        membership,
-        peers,
-        connections,
-        refused_stores,
-        removed,
-        notes,
-        stopped,
-    })
+/// A role as its name. In an optional role, `None` has the empty name.
+pub(super) struct RoleName;
+
+impl Encoding<Option<Role>> for RoleName {
+    fn put(role: &Option<Role>, out: &mut BytesMut) {
+        put_name(role.map_or("", Role::as_str), out);
+    }
+
+    fn take(from: &mut Bytes) -> Result<Option<Role>, WireError> {
+        let name = Bytes::take(from)?;
+        let role = ROLES.into_iter().find(|role| name == role.as_str());
+        if role.is_none() && !name.is_empty() {
+            return Err(WireError("an unknown role"));
+        }
+        Ok(role)
+    }
+}
+
+impl Encoding<Role> for RoleName {
+    fn put(role: &Role, out: &mut BytesMut) {
+        put_name(role.as_str(), out);
+    }
+
+    fn take(from: &mut Bytes) -> Result<Role, WireError> {
+        let role: Option<Role> = Self::take(from)?;
+        role.ok_or(WireError("an unknown role"))
+    }
+}
+
+/// The state of a connection as its name. A state of a later release decodes as `Untried`.
+struct StateName;
+
+impl Encoding<ConnectionState> for StateName {
+    fn put(state: &ConnectionState, out: &mut BytesMut) {
+        let known = CONNECTION_STATES.into_iter().find(|(known, _)| known == state);
+        put_name(known.map_or("", |(_, name)| name), out);
+    }
+
+    fn take(from: &mut Bytes) -> Result<ConnectionState, WireError> {
+        let name = Bytes::take(from)?;
+        let known = CONNECTION_STATES.into_iter().find(|(_, known)| name == *known);
+        Ok(known.map_or(ConnectionState::Untried, |(state, _)| state))
+    }
+}
+
+/// The kind of a refusal as its index in [`KINDS`]. A kind of a later release decodes as `Other`.
+struct KindNumber;
+
+impl Encoding<PeerRefusalKind> for KindNumber {
+    fn put(kind: &PeerRefusalKind, out: &mut BytesMut) {
+        let number = KINDS.iter().position(|known| known == kind).unwrap_or(0);
+        (number as u8).put(out);
+    }
+
+    fn take(from: &mut Bytes) -> Result<PeerRefusalKind, WireError> {
+        let number = usize::from(u8::take(from)?);
+        Ok(KINDS.get(number).copied().unwrap_or(PeerRefusalKind::Other))
+    }
+}
+
+/// A size in memory as a `u64`.
+struct Size;
+
+impl Encoding<usize> for Size {
+    fn put(size: &usize, out: &mut BytesMut) {
+        (*size as u64).put(out);
+    }
+
+    fn take(from: &mut Bytes) -> Result<usize, WireError> {
+        Ok(u64::take(from)? as usize)
+    }
+}
+
+/// The name of an engine as text, which the decoder [interns](engine_name).
+struct InternedName;
+
+impl Encoding<EngineName> for InternedName {
+    fn put(engine: &EngineName, out: &mut BytesMut) {
+        put_name(engine.0, out);
+    }
+
+    fn take(from: &mut Bytes) -> Result<EngineName, WireError> {
+        Ok(EngineName(engine_name(Text::take(from)?)?))
+    }
+}
+
+/// Appends `name` in the encoding of a [`Text`].
+fn put_name(name: &'static str, out: &mut BytesMut) {
+    Bytes::from(name).put(out);
 }
 
 /// Maximum number of interned engine names. The names are leaked, so a member must not be able to exhaust the client's memory with them.
@@ -205,53 +237,9 @@ fn engine_name(name: String) -> Result<&'static str, WireError> {
     Ok(name)
 }
 
-pub(super) fn put_text(text: &str, out: &mut BytesMut) {
-    out.put_u32_le(text.len() as u32);
-    out.put_slice(text.as_bytes());
-}
-
-pub(super) fn put_list<T>(items: &[T], out: &mut BytesMut, put: impl Fn(&T, &mut BytesMut)) {
-    out.put_u32_le(items.len() as u32);
-    items.iter().for_each(|item| put(item, out));
-}
-
-pub(super) fn put_option<T>(value: Option<T>, out: &mut BytesMut, put: impl FnOnce(T, &mut BytesMut)) {
-    out.put_u8(value.is_some().into());
-    if let Some(value) = value {
-        put(value, out);
-    }
-}
-
-fn get_bytes(from: &mut Bytes) -> Result<Bytes, WireError> {
-    let len = from.try_get_u32_le()? as usize;
-    if len > from.len() { Err(WireError("a status is cut short")) } else { Ok(from.split_to(len)) }
-}
-
-pub(super) fn get_text(from: &mut Bytes) -> Result<String, WireError> {
-    Ok(String::from_utf8_lossy(&get_bytes(from)?).into_owned())
-}
-
-/// Decodes a list. Nothing is preallocated, so a forged length costs no memory.
-pub(super) fn get_list<T>(
-    from: &mut Bytes,
-    mut get: impl FnMut(&mut Bytes) -> Result<T, WireError>,
-) -> Result<Vec<T>, WireError> {
-    let (count, mut items) = (from.try_get_u32_le()?, Vec::new());
-    for _ in 0..count {
-        items.push(get(from)?);
-    }
-    Ok(items)
-}
-
-pub(super) fn get_option<T>(
-    from: &mut Bytes,
-    get: impl FnOnce(&mut Bytes) -> Result<T, WireError>,
-) -> Result<Option<T>, WireError> {
-    if from.try_get_u8()? == 0 { Ok(None) } else { get(from).map(Some) }
-}
-
 #[cfg(test)]
 mod tests {
+    use consensus_api::{Generation, Index, Membership, NodeId, StoreId};
     use proptest::prelude::*;
 
     use super::*;

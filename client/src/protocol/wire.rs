@@ -40,8 +40,11 @@
 use std::io;
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
-use consensus_api::{Error, GroupId, Index, NodeId, SessionId, SessionOp};
+use bytes::{Bytes, BytesMut};
+/// A decoding error. The connection is closed after such an error.
+pub(crate) use consensus_api::MessageError as WireError;
+use consensus_api::internal::{Encoding, Optional, Rest, Variants};
+use consensus_api::{Error, GroupId, Index, NodeId, SessionId, SessionOp, Wire, wire};
 use node::{ReadLevel, SessionAnswer};
 
 use crate::protocol::admin_call::AdminCall;
@@ -74,22 +77,14 @@ pub(crate) const RESPONSE_BYTES_MAX: usize = 64 << 20;
 pub(crate) const CHUNK_BYTES_MAX: usize = 64 << 10;
 /// Interval of the empty chunks that a node sends as heartbeats while it takes a snapshot or restores a backup.
 pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
+/// Frame kind of a reply.
+const REPLY: u8 = 3;
 /// Frame kind of a backup chunk.
 const CHUNK: u8 = 5;
 /// Size of the request number, which precedes the frame kind.
 const NUMBER_BYTES: usize = 8;
 /// Upper bound of the bytes in a frame besides the command, query or response.
 pub(crate) const OVERHEAD_BYTES: usize = 64;
-
-/// A decoding error. The connection is closed after such an error.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct WireError(pub(crate) &'static str);
-
-impl From<TryGetError> for WireError {
-    fn from(_: TryGetError) -> Self {
-        Self("a frame is cut short")
-    }
-}
 
 /// What a connection is for. The handshake names the destination.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -137,18 +132,19 @@ pub(crate) type CallResult = (Option<NodeId>, Result<Reply, Error>);
 const REASON_BYTES_MAX: usize = 192;
 
 /// Decodes length and checksum from a frame header.
-pub(crate) fn header(mut bytes: &[u8]) -> Result<(usize, u32), WireError> {
-    Ok((bytes.try_get_u32_le()? as usize, bytes.try_get_u32_le()?))
+pub(crate) fn header(bytes: &[u8]) -> Result<(usize, u32), WireError> {
+    let ([len, checksum, ..], _) = bytes.as_chunks() else { return Err(WireError("it is cut short")) };
+    Ok((u32::from_le_bytes(*len) as usize, u32::from_le_bytes(*checksum)))
 }
 
 pub(crate) fn check(contents: &[u8], checksum: u32) -> Result<(), WireError> {
     if crc32c::crc32c(contents) == checksum { Ok(()) } else { Err(WireError("a frame's checksum is wrong")) }
 }
 
-fn frame(number: u64, kind: u8, body: impl FnOnce(&mut BytesMut)) -> Bytes {
+/// Returns the frame for the request `number`. `body` appends the frame's kind and its fields.
+fn frame(number: u64, body: impl FnOnce(&mut BytesMut)) -> Bytes {
     let mut out = BytesMut::zeroed(HEADER_BYTES);
-    out.put_u64_le(number);
-    out.put_u8(kind);
+    number.put(&mut out);
     body(&mut out);
     let (len, checksum) = ((out.len() - HEADER_BYTES) as u32, crc32c::crc32c(&out[HEADER_BYTES..]));
     out[..4].copy_from_slice(&len.to_le_bytes());
@@ -156,112 +152,135 @@ fn frame(number: u64, kind: u8, body: impl FnOnce(&mut BytesMut)) -> Bytes {
     out.freeze()
 }
 
-pub(crate) fn encode_call(number: u64, call: &Call) -> Bytes {
-    match call {
-        Call::Admin(call) => frame(number, 4, |out| call.encode(out)),
-        Call::Extension(request) => frame(number, 6, |out| out.put_slice(request)),
-        Call::Request(Request::Session { op, command }) => frame(number, 1, |out| {
-            op.encode(out);
-            out.put_slice(command);
-        }),
-        Call::Request(Request::Query { level, query }) => frame(number, 2, |out| {
-            let millis = |lag: &Duration| u64::try_from(lag.as_millis()).unwrap_or(u64::MAX);
-            let (kind, argument) = match level {
-                ReadLevel::Lease => (2, 0),
-                ReadLevel::AtLeast(index) => (3, index.0),
-                ReadLevel::Stale { max_lag } => (4, millis(max_lag)),
-                _ => (1, 0),
-            };
-            out.put_u8(kind);
-            out.put_u64_le(argument);
-            out.put_slice(query);
-        }),
+wire!(enum Call {
+    4 => Admin { 0: call },
+    6 => Extension { 0: request as Rest },
+} put(out) {
+    Self::Request(request) => request.put_fields(out),
+} take(from) {
+    kind @ (1 | 2) => Self::Request(Request::take_fields(kind, from)?),
+});
+
+wire!(enum Request {
+    1 => Session { op as SessionHeader, command as Rest },
+    2 => Query { level as Level, query as Rest },
+});
+
+/// A [`SessionOp`] in the encoding that it also has in the log.
+struct SessionHeader;
+
+impl Encoding<SessionOp> for SessionHeader {
+    fn put(op: &SessionOp, out: &mut BytesMut) {
+        op.encode(out);
+    }
+
+    fn take(from: &mut Bytes) -> Result<SessionOp, WireError> {
+        SessionOp::decode(from).map_err(|_| WireError("a request has an invalid session"))
     }
 }
 
-pub(crate) fn decode_call(mut from: Bytes) -> Result<(u64, Call), WireError> {
-    let number = from.try_get_u64_le()?;
-    let request = match from.try_get_u8()? {
-        1 => {
-            let op =
-                SessionOp::decode(&mut from).map_err(|_| WireError("a request has an invalid session"))?;
-            Request::Session { op, command: from }
+/// A [`ReadLevel`] as its kind (`u8`) and an argument (`u64`), which some levels do not use.
+struct Level;
+
+impl Encoding<ReadLevel> for Level {
+    fn put(level: &ReadLevel, out: &mut BytesMut) {
+        let fields: (u8, u64) = match level {
+            ReadLevel::Lease => (2, 0),
+            ReadLevel::AtLeast(index) => (3, index.0),
+            ReadLevel::Stale { max_lag } => (4, millis(*max_lag)),
+            _ => (1, 0),
+        };
+        fields.put(out);
+    }
+
+    fn take(from: &mut Bytes) -> Result<ReadLevel, WireError> {
+        let kind = u8::take(from)?;
+        let argument = u64::take(from)?;
+        match kind {
+            1 => Ok(ReadLevel::Linearizable),
+            2 => Ok(ReadLevel::Lease),
+            3 => Ok(ReadLevel::AtLeast(Index(argument))),
+            4 => Ok(ReadLevel::Stale { max_lag: Duration::from_millis(argument) }),
+            _ => Err(WireError("an unknown read level")),
         }
-        2 => {
-            let (kind, argument) = (from.try_get_u8()?, from.try_get_u64_le()?);
-            let level = match kind {
-                1 => ReadLevel::Linearizable,
-                2 => ReadLevel::Lease,
-                3 => ReadLevel::AtLeast(Index(argument)),
-                4 => ReadLevel::Stale { max_lag: Duration::from_millis(argument) },
-                _ => return Err(WireError("an unknown read level")),
-            };
-            Request::Query { level, query: from }
-        }
-        4 => return Ok((number, Call::Admin(AdminCall::decode(from)?))),
-        6 => return Ok((number, Call::Extension(from))),
-        _ => return Err(WireError("an unknown kind of request")),
-    };
-    Ok((number, Call::Request(request)))
+    }
 }
+
+/// Returns a duration in milliseconds, saturating at `u64::MAX`.
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Encodes a call as a frame.
+pub(crate) fn encode_call(number: u64, call: &Call) -> Bytes {
+    frame(number, |out| call.put(out))
+}
+
+/// Decodes the request number and the call from a frame's contents. Ignores further bytes.
+pub(crate) fn decode_call(mut from: Bytes) -> Result<(u64, Call), WireError> {
+    Wire::take(&mut from)
+}
+
+// The kinds of results in a reply.
+const OPENED: u8 = 1;
+const ANSWERED: u8 = 2;
+const CARRIED_OUT: u8 = 3;
+const CLOSED: u8 = 4;
+const QUERY_RESULT: u8 = 5;
+const ERROR: u8 = 6;
 
 /// Encodes a reply as a frame. `reason` is appended to a `NoLeader` error.
 pub(crate) fn encode_reply(number: u64, (leader, reply): &CallResult, reason: &str) -> Bytes {
-    frame(number, 3, |out| {
-        out.put_u8(u8::from(leader.is_some()));
-        if let Some(leader) = leader {
-            out.put_u64_le(leader.0);
-        }
-        let mut begin = |tag: u8, index: &Index| {
-            out.put_u8(tag);
-            out.put_u64_le(index.0);
-        };
+    frame(number, |out| {
+        REPLY.put(out);
+        <Optional>::put(leader, out);
         match reply {
             Ok(Reply::Session(index, SessionAnswer::Opened(session))) => {
-                begin(1, index);
-                put_session(*session, out);
+                (OPENED, *index).put(out);
+                session.put(out);
             }
             Ok(Reply::Session(index, SessionAnswer::Answered(response))) => {
-                begin(2, index);
-                out.put_slice(response);
+                (ANSWERED, *index).put(out);
+                Rest::put(response, out);
             }
-            Ok(Reply::Session(index, SessionAnswer::CarriedOut)) => begin(3, index),
-            Ok(Reply::Session(index, SessionAnswer::Closed)) => begin(4, index),
+            Ok(Reply::Session(index, SessionAnswer::CarriedOut)) => (CARRIED_OUT, *index).put(out),
+            Ok(Reply::Session(index, SessionAnswer::Closed)) => (CLOSED, *index).put(out),
             Ok(Reply::Query(response)) => {
-                out.put_u8(5);
-                out.put_slice(response);
+                QUERY_RESULT.put(out);
+                Rest::put(response, out);
             }
             Err(error) => {
-                out.put_u8(6);
+                ERROR.put(out);
                 put_error(error, out);
                 if matches!(error, Error::NoLeader { .. }) {
-                    out.put_slice(&reason.as_bytes()[..reason.len().min(REASON_BYTES_MAX)]);
+                    out.extend_from_slice(&reason.as_bytes()[..reason.len().min(REASON_BYTES_MAX)]);
                 }
             }
         }
     })
 }
 
-/// Decodes a reply from a frame's contents. Returns the request number, the reply, and the explanation of a missing leader, if any.
-pub(crate) fn decode_reply(mut from: Bytes) -> Result<(u64, CallResult, Option<String>), WireError> {
-    let number = from.try_get_u64_le()?;
-    if from.try_get_u8()? != 3 {
+/// Decodes a reply from a frame's contents. Returns the request number, the reply, and the
+/// explanation of a missing leader, if any. Ignores further bytes.
+pub(crate) fn decode_reply(mut contents: Bytes) -> Result<(u64, CallResult, Option<String>), WireError> {
+    let from = &mut contents;
+    let number = u64::take(from)?;
+    if u8::take(from)? != REPLY {
         return Err(WireError("an unknown kind of reply"));
     }
-    let leader = if from.try_get_u8()? == 0 { None } else { Some(NodeId(from.try_get_u64_le()?)) };
-    let in_session = |index, response| Ok(Reply::Session(Index(index), response));
+    let leader = <Optional>::take(from)?;
     let mut reason = None;
-    let reply = match from.try_get_u8()? {
-        1 => in_session(from.try_get_u64_le()?, SessionAnswer::Opened(get_session(&mut from)?)),
-        2 => in_session(from.try_get_u64_le()?, SessionAnswer::Answered(from)),
-        3 => in_session(from.try_get_u64_le()?, SessionAnswer::CarriedOut),
-        4 => in_session(from.try_get_u64_le()?, SessionAnswer::Closed),
-        5 => Ok(Reply::Query(from)),
-        6 => {
-            let error = get_error(&mut from)?;
+    let reply = match u8::take(from)? {
+        OPENED => Ok(Reply::Session(Index::take(from)?, SessionAnswer::Opened(SessionId::take(from)?))),
+        ANSWERED => Ok(Reply::Session(Index::take(from)?, SessionAnswer::Answered(Rest::take(from)?))),
+        CARRIED_OUT => Ok(Reply::Session(Index::take(from)?, SessionAnswer::CarriedOut)),
+        CLOSED => Ok(Reply::Session(Index::take(from)?, SessionAnswer::Closed)),
+        QUERY_RESULT => Ok(Reply::Query(Rest::take(from)?)),
+        ERROR => {
+            let error = get_error(from)?;
             if matches!(error, Error::NoLeader { .. }) && !from.is_empty() {
-                reason =
-                    Some(String::from_utf8_lossy(&from[..from.len().min(REASON_BYTES_MAX)]).into_owned());
+                from.truncate(REASON_BYTES_MAX);
+                reason = Some(Rest::take(from)?);
             }
             Err(error)
         }
@@ -272,21 +291,15 @@ pub(crate) fn decode_reply(mut from: Bytes) -> Result<(u64, CallResult, Option<S
 
 /// Encodes a backup chunk as a frame.
 pub(crate) fn encode_chunk(number: u64, chunk: &[u8]) -> Bytes {
-    frame(number, CHUNK, |out| out.put_slice(chunk))
+    frame(number, |out| {
+        CHUNK.put(out);
+        out.extend_from_slice(chunk);
+    })
 }
 
 /// Returns the backup chunk in a frame's contents, or `None` for another kind of frame.
 pub(crate) fn decode_chunk(contents: &Bytes) -> Option<Bytes> {
     (contents.get(NUMBER_BYTES) == Some(&CHUNK)).then(|| contents.slice(NUMBER_BYTES + 1..))
-}
-
-fn put_session(session: SessionId, out: &mut BytesMut) {
-    out.put_u64_le(session.index.0);
-    out.put_u32_le(session.offset);
-}
-
-fn get_session(from: &mut Bytes) -> Result<SessionId, WireError> {
-    Ok(SessionId { index: Index(from.try_get_u64_le()?), offset: from.try_get_u32_le()? })
 }
 
 /// The `reason` of an `OutcomeUnknown` that was received from a member.
@@ -295,13 +308,21 @@ const UNKNOWN_ON_MEMBER: &str = "the member that was asked does not know the out
 /// The text that makes a `NoLeader` a `Lagging`. Clients before version 0.1.2 retry such an error, and show the text as its reason.
 const LAGGING: &str = "the member's state machine is behind its log";
 
+/// The fields of an encoded error, which its text follows. The meaning of the numbers depends on
+/// the code.
+struct ErrorFields {
+    code: u8,
+    first: u64,
+    second: u64,
+}
+
+wire!(ErrorFields { code, first, second });
+
+/// Appends the fields and the text of `error`.
 fn put_error(error: &Error, out: &mut BytesMut) {
     let (code, first, second, text) = match error {
-        Error::NoLeader { waited, removed } => {
-            let waited_ms = u64::try_from(waited.as_millis()).unwrap_or(u64::MAX);
-            (1, waited_ms, removed.map_or(0, |at| at.0), "")
-        }
-        Error::Lagging { waited } => (1, u64::try_from(waited.as_millis()).unwrap_or(u64::MAX), 0, LAGGING),
+        Error::NoLeader { waited, removed } => (1, millis(*waited), removed.map_or(0, |at| at.0), ""),
+        Error::Lagging { waited } => (1, millis(*waited), 0, LAGGING),
         Error::Busy { bytes_max } => (2, *bytes_max as u64, 0, ""),
         Error::TooLarge { bytes, bytes_max } => (3, *bytes as u64, *bytes_max as u64, ""),
         Error::Refused { reason } => (4, 0, 0, reason.as_str()),
@@ -311,14 +332,13 @@ fn put_error(error: &Error, out: &mut BytesMut) {
         // An error that this version cannot encode is sent as `OutcomeUnknown`.
         _ => (5, 0, 0, ""),
     };
-    out.put_u8(code);
-    out.put_u64_le(first);
-    out.put_u64_le(second);
-    out.put_slice(text.as_bytes());
+    ErrorFields { code, first, second }.put(out);
+    out.extend_from_slice(text.as_bytes());
 }
 
+/// Decodes an error, and leaves its text in `from`.
 fn get_error(from: &mut Bytes) -> Result<Error, WireError> {
-    let (code, first, second) = (from.try_get_u8()?, from.try_get_u64_le()?, from.try_get_u64_le()?);
+    let ErrorFields { code, first, second } = ErrorFields::take(from)?;
     let text = || String::from_utf8_lossy(from).into_owned();
     Ok(match code {
         1 if *from == LAGGING.as_bytes() => Error::Lagging { waited: Duration::from_millis(first) },
