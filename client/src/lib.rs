@@ -37,6 +37,7 @@
 mod admin;
 mod client;
 mod compat;
+mod legacy;
 mod lock;
 mod panics;
 mod protocol;

@@ -19,7 +19,7 @@ use crate::protocol::admin_call::AdminCall;
 use crate::protocol::groups::{self, GroupStatus};
 use crate::protocol::message::Reply;
 use crate::protocol::status;
-use crate::protocol::wire::{Call, NO_GROUP, WireError};
+use crate::protocol::wire::{Call, WireError};
 
 /// Administers a cluster, whatever service it runs, through the [`ClientListener`](crate::ClientListener)s of its members.
 ///
@@ -126,7 +126,7 @@ impl AdminClient {
     /// has only group 0.
     pub async fn groups(&self) -> Vec<(&str, Result<Vec<GroupStatus>, Error>)> {
         let lists = self.members.iter().map(async |(address, remote)| {
-            let host = remote.in_group(NO_GROUP);
+            let host = remote.to_listener();
             (address.as_str(), call_local(address, &host, &AdminCall::Groups, groups::decode).await)
         });
         join_all(lists).await

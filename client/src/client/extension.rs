@@ -10,7 +10,7 @@ use crate::client::remote::Remote;
 use crate::protocol::admin_call::AdminCall;
 use crate::protocol::extension::ExtensionRequest;
 use crate::protocol::message::{Reply, encode};
-use crate::protocol::wire::{Call, NO_GROUP};
+use crate::protocol::wire::Call;
 
 const INVALID_RESPONSE: &str =
     "the member's response does not decode; build the client and the members with the same types";
@@ -54,7 +54,7 @@ impl<R: ExtensionRequest> ExtensionClient<R> {
     /// An [unreachable](Error::is_unreachable) error if no member admits this client. A member of a release without extensions closes the
     /// connection, which gives such an error or [`Error::OutcomeUnknown`].
     pub async fn is_served(&self) -> Result<bool, Error> {
-        let listeners: Vec<Remote> = self.members.iter().map(|member| member.in_group(NO_GROUP)).collect();
+        let listeners: Vec<Remote> = self.members.iter().map(Remote::to_listener).collect();
         let names: Vec<String> = send(&listeners, &Call::Admin(AdminCall::Extensions)).await?;
         Ok(names.iter().any(|name| name == R::EXTENSION))
     }

@@ -8,6 +8,7 @@ use tokio::io::AsyncReadExt;
 use crate::client::credentials::ClientCredentials;
 #[cfg(feature = "tls")]
 use crate::client::tls::refusal_in;
+use crate::legacy::no_group;
 use crate::protocol::stream::write_flushed;
 use crate::protocol::wire::{
     CHALLENGE, Destination, EXTENSION_MAGIC, GROUP_MAGIC, MAGIC, NONCE_BYTES, PROOF, PROVING_MAGIC, REFUSED,
@@ -36,7 +37,7 @@ pub(crate) async fn client_handshake(
         Destination::Extension(_) => (EXTENSION_MAGIC, CLOSED_TO_EXTENSIONS),
         _ if *destination != Destination::DEFAULT => (GROUP_MAGIC, CLOSED_TO_GROUPS),
         _ if secret.is_some() || credentials.is_admin => (PROVING_MAGIC, CLOSED_TO_PROOFS),
-        Destination::Group(_) => (MAGIC, CLOSED),
+        _ => (MAGIC, CLOSED),
     };
     let mut hello = magic.to_vec();
     hello.push(u8::try_from(cluster.len()).map_err(|_| "the cluster's name is too long")?);
@@ -47,7 +48,10 @@ pub(crate) async fn client_handshake(
         return read_admission(stream, closed).await;
     }
     match destination {
-        Destination::Group(group) if magic == GROUP_MAGIC => hello.extend_from_slice(&group.0.to_le_bytes()),
+        Destination::Group(group) if magic == GROUP_MAGIC => {
+            hello.extend(no_group::encode(Some(*group)).to_le_bytes())
+        }
+        Destination::Listener => hello.extend(no_group::encode(None).to_le_bytes()),
         Destination::Group(_) => {}
         Destination::Extension(name) => {
             hello.push(u8::try_from(name.len()).map_err(|_| "the extension's name is too long")?);

@@ -129,14 +129,18 @@ impl Remote {
     /// Returns the endpoint of another group at the same address, with its own connection. The default is group 0.
     #[must_use]
     pub fn in_group(&self, group: impl Into<GroupId>) -> Self {
+        self.with_destination(Destination::Group(group.into()))
+    }
+
+    /// Returns the endpoint that lists the groups and the extensions at the same address.
+    pub(crate) fn to_listener(&self) -> Self {
+        self.with_destination(Destination::Listener)
+    }
+
+    /// Returns an endpoint for `destination` at the same address, with its own connection.
+    fn with_destination(&self, destination: Destination) -> Self {
         let RemoteInner { cluster, address, credentials, connect_timeout, .. } = &*self.inner;
-        Self::from_parts(
-            cluster.clone(),
-            Destination::Group(group.into()),
-            address.clone(),
-            credentials.clone(),
-            *connect_timeout,
-        )
+        Self::from_parts(cluster.clone(), destination, address.clone(), credentials.clone(), *connect_timeout)
     }
 
     /// Returns an endpoint for each pair of node ID and client address, for [`Client::with_config`](crate::Client::with_config).

@@ -39,7 +39,7 @@ pub(crate) enum AdminCall {
     Restore,
     /// Asks whether the node waits for a backup.
     AwaitsBackup,
-    /// Lists the groups of a host. Valid only on a connection to `NO_GROUP`.
+    /// Lists the groups of a host. Valid only on a connection to the listener itself.
     Groups,
     /// Proposes a write that the state machine does not see.
     NoopWrite {
@@ -49,7 +49,7 @@ pub(crate) enum AdminCall {
     NoopRead,
     /// Runs a health check.
     Health,
-    /// Lists the names of the extensions that a listener serves. Valid only on a connection to `NO_GROUP`.
+    /// Lists the names of the extensions that a listener serves. Valid only on a connection to the listener itself.
     Extensions,
     /// Requests the digest of the state after the no-op write with `marker`. The member sends a chunk once it expects that write.
     Digest {

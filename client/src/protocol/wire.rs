@@ -47,6 +47,7 @@ use consensus_api::internal::{Encoding, Optional, Rest, Variants};
 use consensus_api::{Error, GroupId, Index, NodeId, SessionId, SessionOp, Wire, wire};
 use node::{ReadLevel, SessionAnswer};
 
+use crate::legacy::stall::Stall;
 use crate::protocol::admin_call::AdminCall;
 use crate::protocol::message::{Reply, Request};
 use crate::protocol::permission::Permission;
@@ -62,8 +63,6 @@ pub(crate) const EXTENSION_MAGIC: &[u8; 8] = b"qrclnt04";
 /// The ALPN protocol name of the client port, which distinguishes the port from other TLS services.
 #[cfg(feature = "tls")]
 pub(crate) const PROTOCOL: &[u8] = b"quorate-client";
-/// The group ID of a connection that only lists the groups.
-pub(crate) const NO_GROUP: GroupId = GroupId(u32::MAX);
 pub(crate) const WELCOME: u8 = 0;
 pub(crate) const REFUSED: u8 = 1;
 pub(crate) const CHALLENGE: u8 = 2;
@@ -91,6 +90,8 @@ pub(crate) const OVERHEAD_BYTES: usize = 64;
 pub(crate) enum Destination {
     Group(GroupId),
     Extension(String),
+    /// The listener itself, which only lists its groups and its extensions.
+    Listener,
 }
 
 impl Destination {
@@ -305,9 +306,6 @@ pub(crate) fn decode_chunk(contents: &Bytes) -> Option<Bytes> {
 /// The `reason` of an `OutcomeUnknown` that was received from a member.
 const UNKNOWN_ON_MEMBER: &str = "the member that was asked does not know the outcome";
 
-/// The text that makes a `NoLeader` a `Lagging`. Clients before version 0.1.2 retry such an error, and show the text as its reason.
-const LAGGING: &str = "the member's state machine is behind its log";
-
 /// The fields of an encoded error, which its text follows. The meaning of the numbers depends on
 /// the code.
 struct ErrorFields {
@@ -321,8 +319,10 @@ wire!(ErrorFields { code, first, second });
 /// Appends the fields and the text of `error`.
 fn put_error(error: &Error, out: &mut BytesMut) {
     let (code, first, second, text) = match error {
-        Error::NoLeader { waited, removed } => (1, millis(*waited), removed.map_or(0, |at| at.0), ""),
-        Error::Lagging { waited } => (1, millis(*waited), 0, LAGGING),
+        Error::NoLeader { waited, removed } => {
+            (1, millis(*waited), removed.unwrap_or_default().0, Stall::NoLeader.encode())
+        }
+        Error::Lagging { waited } => (1, millis(*waited), 0, Stall::Lagging.encode()),
         Error::Busy { bytes_max } => (2, *bytes_max as u64, 0, ""),
         Error::TooLarge { bytes, bytes_max } => (3, *bytes as u64, *bytes_max as u64, ""),
         Error::Refused { reason } => (4, 0, 0, reason.as_str()),
@@ -341,7 +341,7 @@ fn get_error(from: &mut Bytes) -> Result<Error, WireError> {
     let ErrorFields { code, first, second } = ErrorFields::take(from)?;
     let text = || String::from_utf8_lossy(from).into_owned();
     Ok(match code {
-        1 if *from == LAGGING.as_bytes() => Error::Lagging { waited: Duration::from_millis(first) },
+        1 if Stall::decode(from) == Stall::Lagging => Error::Lagging { waited: Duration::from_millis(first) },
         1 => Error::NoLeader {
             waited: Duration::from_millis(first),
             removed: (second > 0).then_some(Index(second)),

@@ -9,6 +9,7 @@ use consensus_api::GroupId;
 use credentials::{ByteStream, Key, PROOF_BYTES, Side, Socket};
 use tokio::io::AsyncReadExt;
 
+use crate::legacy::no_group;
 use crate::protocol::keepalive::disable_user_timeout;
 use crate::protocol::permission::Permission;
 use crate::protocol::stream::write_flushed;
@@ -121,8 +122,8 @@ async fn read_more<'a>(
 /// Reads the destination, which follows the cluster's name in `hello` if the handshake has a destination.
 async fn read_destination(stream: &mut Socket<ByteStream>, hello: &mut Vec<u8>) -> io::Result<Destination> {
     if hello.starts_with(GROUP_MAGIC) {
-        let group = read_more(stream, hello, size_of::<GroupId>()).await?.get_u32_le();
-        Ok(Destination::Group(GroupId(group)))
+        let number = read_more(stream, hello, size_of::<GroupId>()).await?.get_u32_le();
+        Ok(no_group::decode(number).map_or(Destination::Listener, Destination::Group))
     } else if hello.starts_with(EXTENSION_MAGIC) {
         let len = read_more(stream, hello, 1).await?.get_u8();
         let name = read_more(stream, hello, len.into()).await?;

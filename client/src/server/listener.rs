@@ -15,6 +15,7 @@ use tokio::net::{TcpListener, ToSocketAddrs};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
+use crate::legacy::no_group;
 use crate::lock::lock;
 use crate::protocol::admin_call::AdminCall;
 use crate::protocol::extension::ExtensionRequest;
@@ -22,7 +23,7 @@ use crate::protocol::groups::{self, GroupStatus};
 use crate::protocol::message::{Reply, encode};
 use crate::protocol::permission::Permission;
 use crate::protocol::stream::{read_frame, write_flushed};
-use crate::protocol::wire::{self, Call, Destination, NO_GROUP, OVERHEAD_BYTES};
+use crate::protocol::wire::{self, Call, Destination, OVERHEAD_BYTES};
 use crate::server::accept::{accept, runtime};
 use crate::server::access::ClientAccess;
 use crate::server::admin::AnyHost;
@@ -172,11 +173,7 @@ impl ClientListener {
             );
             return Err(Error::Refused { reason });
         }
-        if node.group() == NO_GROUP {
-            let reason =
-                format!("to clients the number {NO_GROUP} means no group; give this group another number");
-            return Err(Error::Refused { reason });
-        }
+        no_group::check_servable(node.group()).map_err(|reason| Error::Refused { reason })?;
         self.shared.serve_group(node.erased(), query_fn(node.of_any_engine()));
         Ok(())
     }
@@ -303,10 +300,10 @@ impl Shared {
         replaced.inspect(|service| service.close());
     }
 
-    /// Returns the service for `destination`, `None` for `NO_GROUP`, or the reason for refusing the client.
+    /// Returns the service for `destination`, `None` for the listener itself, or the reason for refusing the client.
     fn service(&self, destination: Destination) -> Result<Option<Arc<dyn Service>>, String> {
         let service = match destination {
-            Destination::Group(NO_GROUP) => return Ok(None),
+            Destination::Listener => return Ok(None),
             Destination::Group(group) => self.group_service(group).ok_or_else(|| {
                 format!("it does not serve group {group}; `quorate groups` lists the groups that it serves")
             }),
@@ -351,7 +348,7 @@ impl Shared {
         }
     }
 
-    /// Serves a connection to `NO_GROUP`, which can only list the groups and the extensions. Every permission allows that.
+    /// Serves a connection to the listener itself, which can only list the groups and the extensions. Every permission allows that.
     async fn serve_lists(&self, mut socket: Socket<ByteStream>) -> Option<()> {
         let Limits { config, responses, .. } = &*self.limits;
         loop {
@@ -365,9 +362,7 @@ impl Shared {
                         lock(&self.extensions).keys().map(|name| (*name).to_owned()).collect();
                     encode(&names).map(Reply::Query)
                 }
-                _ => Err(Error::Refused {
-                    reason: format!("no group has the number {NO_GROUP}; name another group"),
-                }),
+                _ => Err(Error::Refused { reason: no_group::refusal() }),
             };
             let (frame, _share) = outgoing(number, true, (None, reply), None, "", responses);
             timeout(config.frame_max, write_flushed(&mut socket, &frame)).await.ok()?.ok()?;

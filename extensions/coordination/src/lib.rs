@@ -47,6 +47,7 @@ mod key_range;
 mod key_value;
 mod lease;
 mod lease_id;
+mod legacy;
 mod lock;
 mod observer;
 mod queue;

@@ -23,6 +23,7 @@ use consensus_api::LogTime;
 use imbl::{OrdMap, OrdSet};
 
 use crate::lease_id::LeaseId;
+use crate::legacy::TimeSource;
 use crate::mutation::mutated;
 
 /// Maximum advance of the lease clock per log entry, in milliseconds.
@@ -31,8 +32,6 @@ pub(crate) const STEP_MAX_MS: u64 = 1000;
 const SHORT_STEP_MAX_MS: u64 = 200;
 /// Time before an expiry, in milliseconds, from which the lease clock advances in short steps.
 const NEAR_EXPIRY_MS: u64 = 6000;
-/// Sentinel for `Leases::log_time` once the lease clock uses monotonic time. No entry has a later time, so log time has no more effect.
-const MONOTONIC: LogTime = LogTime(u64::MAX);
 /// The minimum TTL, in seconds.
 pub(crate) const TTL_SECONDS_MIN: u64 = 2;
 /// The maximum TTL: 285 years.
@@ -41,8 +40,8 @@ pub(crate) const TTL_SECONDS_MAX: u64 = 9_000_000_000;
 /// The leases of a store.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Leases {
-    /// The log time of the last applied entry, or [`MONOTONIC`].
-    pub(crate) log_time: LogTime,
+    /// The time that advances the lease clock.
+    pub(crate) source: TimeSource,
     /// The lease clock, in milliseconds.
     pub(crate) clock_ms: u64,
     by_id: OrdMap<LeaseId, Lease>,
@@ -82,16 +81,18 @@ pub(crate) struct Lease {
 }
 
 impl Leases {
-    /// Advances the lease clock by the log time since the previous entry.
+    /// Advances the lease clock by the log time since the previous entry, unless it uses monotonic time.
     pub(crate) fn advance(&mut self, time: LogTime) {
-        self.clock_ms += time.millis_since(self.log_time).min(STEP_MAX_MS);
-        self.log_time = self.log_time.max(time);
+        if let TimeSource::Log(previous) = self.source {
+            self.clock_ms += time.millis_since(previous).min(STEP_MAX_MS);
+            self.source = TimeSource::Log(previous.max(time));
+        }
     }
 
     /// Advances the lease clock for a member that read the clock at `since_ms` and then waited for `waited_ms`.
     pub(crate) fn elapse(&mut self, since_ms: u64, waited_ms: u64) {
         if !mutated("lease/log-time-counts") {
-            self.log_time = MONOTONIC;
+            self.source = TimeSource::Monotonic;
         }
         self.clock_ms = self.clock_ms.max(since_ms.min(self.clock_ms) + waited_ms.min(self.step_max_ms()));
     }
@@ -130,7 +131,7 @@ impl Leases {
 
     /// Returns true if the lease clock uses monotonic time instead of log time.
     pub(crate) fn is_measured(&self) -> bool {
-        self.log_time == MONOTONIC
+        self.source == TimeSource::Monotonic
     }
 
     /// Returns the lease `id`. A lease exists until its keys are deleted, which may be shortly after its expiry time.

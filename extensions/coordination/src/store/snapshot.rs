@@ -6,7 +6,7 @@
 //! keys:       ( 1: u8  create  mod  version: u64  lease: i64  key_len  value_len: u32  key  value )*  0: u8
 //! changes:    ( 1: u8  revision: u64  ( 1 = put, 2 = delete: u8  lease: i64  key_len  value_len: u32  key  value )*  0: u8 )*  0: u8
 //! ```
-//! Integers are little-endian, and lease 0 means no lease. `time` is `u64::MAX` once the lease clock uses monotonic time. `keys` holds the
+//! Integers are little-endian, and lease 0 means no lease. `time` is the [`TimeSource`] of the lease clock. `keys` holds the
 //! keys as of the revision before the compaction revision. Replaying `changes` on them rebuilds the state and its history, so nothing is
 //! stored twice. The node adds a checksum.
 //!
@@ -22,6 +22,7 @@ use consensus_api::{Failure, LogTime, Snapshot};
 use crate::key_range::KeyRange;
 use crate::key_value::KeyValue;
 use crate::lease_id::LeaseId;
+use crate::legacy::TimeSource;
 use crate::mutation::mutated;
 use crate::revision::Revision;
 use crate::store::Store;
@@ -50,7 +51,7 @@ impl Snapshot for StoreSnapshot {
         out.write_all(if is_imported { MAGIC_IMPORTED } else { MAGIC })?;
         write_numbers(
             out,
-            [contents.revision().0, contents.compacted().0, leases.log_time.0, leases.clock_ms],
+            [contents.revision().0, contents.compacted().0, leases.source.encode(), leases.clock_ms],
         )?;
         for (id, lease) in leases.iter() {
             out.write_all(&[MORE])?;
@@ -115,9 +116,11 @@ pub(crate) fn read(from: &mut dyn Read, first_serial: u64) -> Result<Store, Fail
     }
     let mut store = Store::default();
     let Store { contents, leases, .. } = &mut store;
-    let [revision, compacted, log_time, clock_ms] = read_numbers(from)?;
+    let [revision, compacted, time, clock_ms] = read_numbers(from)?;
     let (revision, compacted) = (Revision(revision), Revision(compacted));
-    (leases.log_time, leases.clock_ms, leases.next_serial) = (LogTime(log_time), clock_ms, first_serial);
+    leases.source = TimeSource::decode(time);
+    leases.clock_ms = clock_ms;
+    leases.next_serial = first_serial;
     while read_tag(from)? != END {
         let [id, ttl_seconds, end_ms] = read_numbers(from)?;
         leases.insert_verbatim(LeaseId(id.cast_signed()), ttl_seconds, end_ms);
