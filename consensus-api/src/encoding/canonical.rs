@@ -1,4 +1,10 @@
 //! [`digest`]: a SHA-256 digest of a serde value that does not depend on hash order.
+//!
+//! Members store this digest with the initial state, and compare it with other builds. So it is
+//! cryptographic, must never change, and omits the names of types, which a program may rename.
+//!
+//! The [`fingerprint`](super::round_trip::fingerprint) also hashes a value, but cannot serve here:
+//! it ignores the order of every sequence, while two states with differently ordered lists differ.
 
 use std::any::type_name;
 use std::fmt::Display;

@@ -4,6 +4,13 @@
 //! values are deserialized until all variants have been seen. An enum has the same rule wherever it occurs, so a type may be recursive.
 //!
 //! If a type rejects a placeholder, or needs a self-describing format, its schema is unknown from that position on.
+//!
+//! Members compare the digests of their schemas across releases. So the same type must always give
+//! the same schema, including the positions at which recording gives up.
+//!
+//! The probe in `round_trip/probe.rs` also asks a type what it deserializes, but cannot serve here.
+//! It completes no enclosing value, so it reaches positions that the recorder reports as unknown,
+//! and it would change those digests.
 
 use std::any::type_name;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -3,6 +3,11 @@
 //! The probe is a deserializer that steers the implementation along a path, records the request at the end of the path, and then returns
 //! an error. No enclosing value is completed, so validations and conversions do not run. Only map keys and earlier elements of a tuple need
 //! placeholder values.
+//!
+//! The recorder in `payload_schema/recorder.rs` also asks a type what it deserializes, but cannot
+//! serve here. It deserializes whole values, so it learns nothing after a field that rejects its
+//! placeholder. It also knows only postcard, and records no names of fields or variants. Its result
+//! is sent to other members and must not change, while the probe's result stays in this process.
 
 use std::any::type_name;
 use std::cell::Cell;
