@@ -49,7 +49,7 @@ pub(crate) async fn client_handshake(
     }
     match destination {
         Destination::Group(group) if magic == GROUP_MAGIC => {
-            hello.extend(no_group::encode(Some(*group)).to_le_bytes())
+            hello.extend(no_group::encode(Some(*group)).to_le_bytes());
         }
         Destination::Listener => hello.extend(no_group::encode(None).to_le_bytes()),
         Destination::Group(_) => {}

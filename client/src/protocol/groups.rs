@@ -5,8 +5,8 @@
 //! ```
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::internal::{Encoding, Flag, List, Optional, Plain};
-use consensus_api::{GroupId, Index, NodeId, Role, wire};
+use consensus_api::internal::{Flag, Optional};
+use consensus_api::{GroupId, Index, NodeId, Role, Wire, wire};
 use node::Status;
 
 use crate::protocol::status::RoleName;
@@ -52,15 +52,15 @@ impl GroupStatus {
 wire!(GroupStatus { group, role as RoleName, leader as Optional, term, applied, has_stopped as Flag });
 
 /// Returns the response to a request for the groups.
-pub(crate) fn encode(groups: &[GroupStatus]) -> Bytes {
+pub(crate) fn encode(groups: &Vec<GroupStatus>) -> Bytes {
     let mut out = BytesMut::new();
-    List::<Plain>::put(&groups.to_vec(), &mut out);
+    groups.put(&mut out);
     out.freeze()
 }
 
 /// Decodes the response to a request for the groups. Ignores further bytes.
 pub(crate) fn decode(mut from: Bytes) -> Result<Vec<GroupStatus>, WireError> {
-    List::<Plain>::take(&mut from)
+    Wire::take(&mut from)
 }
 
 #[cfg(test)]

@@ -29,7 +29,7 @@ pub(crate) struct Hello {
 impl Hello {
     /// Encodes the hello: 1 byte of flags, the optional origin, and the optional initial state.
     pub(crate) fn attachment(&self) -> Attachment {
-        let mut flags = 0;
+        let mut flags = 0_u8;
         if self.is_empty {
             flags |= IS_EMPTY;
         }

@@ -17,9 +17,7 @@ use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::health::{Condition, Findings, ProblemKind};
-use consensus_api::{
-    DurableState, Engine, Generation, Index, Message, NodeId, Role, StartError, StoreId, Time, Wire,
-};
+use consensus_api::{DurableState, Engine, Index, Message, NodeId, Role, StartError, StoreId, Time, Wire};
 
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::NodeMessage;
