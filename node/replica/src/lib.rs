@@ -27,6 +27,9 @@ mod control_entry;
 #[cfg(test)]
 mod fixtures;
 mod health;
+#[doc(hidden)]
+pub mod internal;
+mod legacy;
 mod message;
 mod origin;
 mod panics;
@@ -68,11 +71,12 @@ pub use {
     applier::initial_snapshot::{initial_version, write_initial_snapshot},
     applier::skipped::Skipped,
     config::FRAME_OVERHEAD_BYTES,
-    control_entry::{Announcement, NOOP_SESSION, PendingTimer, TIMER_SESSION},
+    control_entry::{Announcement, PendingTimer},
     health::text::{approximate, byte_size, sentence},
+    legacy::reserved_sessions::{NOOP_SESSION, TIMER_SESSION},
+    legacy::unique_session::UNIQUE_SESSION,
     message::admin_request::without_stores,
     origin::SharedOrigin,
-    origin::hard_state::{StoredOrigin, outline_of_engine},
     origin::initial_state::Digesting,
     panics::{caught, message as panic_message},
     replica::NODE_STOPPED,
@@ -80,8 +84,9 @@ pub use {
     replica::log::write_pipeline::WritePipeline,
     replica::quiescence::Activity,
     replica::requests::proposals::APPLY_BEHIND,
+    replica::stored_origin::{StoredOrigin, outline_of_engine},
     replica::warnings::Warnings,
-    reply::{AnyReply, AnyResponse, ReplySink, UNIQUE_SESSION},
+    reply::{AnyReply, AnyResponse, ReplySink},
     snapshot_header::SnapshotHeader,
     status::{RUNTIME_GONE, SHUT_DOWN},
 };

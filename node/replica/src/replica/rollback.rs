@@ -15,11 +15,9 @@
 
 use std::collections::BTreeMap;
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{Bytes, BytesMut};
 use consensus_api::health::{Condition, Findings, ProblemKind};
-use consensus_api::{
-    DurableState, Engine, Generation, Index, Message, NodeId, Role, StartError, StoreId, Time,
-};
+use consensus_api::{DurableState, Engine, Index, Message, NodeId, Role, StartError, StoreId, Time, Wire};
 
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::NodeMessage;
@@ -262,19 +260,18 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
 /// Sends a `DurableStates` message with `states` of `store`.
 fn send_states(to: NodeId, store: StoreId, states: &[DurableState], cx: &mut Context) {
-    let mut body = Vec::with_capacity(size_of_val(states));
+    let mut body = BytesMut::with_capacity(size_of_val(states));
     for state in states {
-        state.generation.encode(&mut body);
-        body.put_u64_le(state.index.0);
+        state.put(&mut body);
     }
-    cx.send_with(to, &NodeMessage::DurableStates { of: store }, Bytes::from(body).into(), None);
+    cx.send_with(to, &NodeMessage::DurableStates { of: store }, body.freeze().into(), None);
 }
 
 /// Decodes `N` states. Ignores the bytes that a later release may append.
 fn decode_states<const N: usize>(mut body: Bytes) -> Option<[DurableState; N]> {
     let mut states = [DurableState::default(); N];
     for state in &mut states {
-        *state = DurableState::new(Generation::decode(&mut body).ok()?, Index(body.try_get_u64_le().ok()?));
+        *state = DurableState::take(&mut body).ok()?;
     }
     Some(states)
 }
@@ -306,4 +303,20 @@ fn rollback_remedy(node: NodeId) -> String {
     format!(
         "use the disk with its newest state, or remove node {node}, empty its data directory and add it again"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use consensus_api::Generation;
+
+    use super::*;
+    use crate::fixtures::hex;
+
+    #[test]
+    fn states_decode_from_golden_bytes_with_further_bytes() {
+        let state = DurableState::new(Generation::new(7, NodeId(2)), Index(5));
+        let body = hex("0700000000000000 0200000000000000 0500000000000000 ff");
+        assert_eq!(decode_states(body.clone()), Some([state]));
+        assert_eq!(decode_states::<2>(body), None);
+    }
 }

@@ -6,7 +6,8 @@
 use consensus_api::internal::{DedupTable, RecentRequests, RequestState};
 use consensus_api::{Membership, ProposalId};
 
-use crate::message::admin_request::{AdminOutcome, FORCED};
+use crate::legacy::admin_sequence::AdminSequence;
+use crate::message::admin_request::AdminOutcome;
 
 /// Number of admin requests cached per incarnation of a node. It is twice the number that may be pending on that node.
 const CACHED_MAX: usize = 128;
@@ -44,7 +45,7 @@ impl AdminDedup {
 /// Returns the number of a request among those of its sender. Forced and unforced requests share one
 /// counter.
 const fn number_of(request: ProposalId) -> u64 {
-    request.sequence & !FORCED
+    AdminSequence::sort_key(request.sequence)
 }
 
 #[cfg(test)]
