@@ -42,7 +42,6 @@ mod compat;
 mod config;
 mod gateway;
 mod grpc;
-mod hex_ids;
 mod member;
 mod metrics;
 mod server;
@@ -55,7 +54,7 @@ pub use accounts::{Access, AccountChange, AccountRefusal, Caller, Hidden};
 #[doc(hidden)]
 pub use compat::Offer;
 pub use config::ServerConfig;
-pub use hex_ids::ids_in_hex;
+pub use compat::hex_ids::ids_in_hex;
 pub use member::{VERSION, member_id};
 pub use metrics::Meters;
 pub use server::{PeerTls, PeerTlsConfig, PortServices, Protocols, Retention, Server, Tls, TlsConfig};

@@ -5,7 +5,7 @@ use quorate::Error;
 use tonic::{Code, Status};
 
 use crate::accounts::AccountRefusal;
-use crate::hex_ids::ids_in_hex;
+use crate::compat::hex_ids::ids_in_hex;
 use crate::state;
 
 pub(crate) const NO_KEY: &str = "etcdserver: key is not provided";

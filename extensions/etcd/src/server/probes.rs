@@ -5,7 +5,7 @@ use std::fmt::Write;
 use quorate::ReadLevel;
 use quorate::health::{ProblemKind, Severity};
 
-use crate::hex_ids::ids_in_hex;
+use crate::compat::hex_ids::ids_in_hex;
 use crate::member::availability::has_leader;
 use crate::member::{LOCAL, Member};
 use crate::state::Alarm;

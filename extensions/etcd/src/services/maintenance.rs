@@ -8,9 +8,9 @@ use quorate::health::Severity;
 use quorate::{NodeId, ReadLevel};
 use tonic::{Request, Response, Status, async_trait};
 
+use crate::compat::hex_ids::ids_in_hex;
 use crate::grpc::status::{from_admin_error, from_store_refusal, too_many_requests};
 use crate::grpc::to_i64;
-use crate::hex_ids::ids_in_hex;
 use crate::member::availability::has_leader;
 use crate::member::{LOCAL, Member, VERSION};
 use crate::snapshot::stream_snapshot;

@@ -1,4 +1,6 @@
-//! Former names of public items, kept so that released programs still compile.
+//! Former public items and their former names, kept so that released programs still compile.
+
+pub(crate) mod hex_ids;
 
 use tonic::Status;
 
