@@ -8,20 +8,21 @@ use std::time::Duration;
 
 use thiserror::Error;
 
+use crate::explanation::{Explain, Explanation};
+use crate::legacy::{Corruption, LostResponse, Unavailability};
 use crate::{GroupId, Index, NodeId, SessionId, TransportError};
 
 /// The error returned when a node fails to start. Nothing was written, except that a new storage may have been created.
 #[derive(Clone, Error)]
+#[error("{}", self.explain())]
 #[non_exhaustive]
 pub enum StartError {
     /// The cluster's name is empty or too long.
-    #[error("the cluster name {name:?} is not 1 to 64 bytes long; choose a name within that")]
     ClusterName {
         /// The rejected name.
         name: String,
     },
     /// The list of members is invalid.
-    #[error("node {node} cannot start: {problem}")]
     Members {
         /// The node that failed to start.
         node: NodeId,
@@ -29,7 +30,6 @@ pub enum StartError {
         problem: &'static str,
     },
     /// An option is invalid, or conflicts with another option.
-    #[error("the option {field} {problem}")]
     Options {
         /// The name of the option.
         field: &'static str,
@@ -43,7 +43,6 @@ pub enum StartError {
     #[error(transparent)]
     Transport(#[from] TransportError),
     /// The log or the snapshot is incompatible with the engine or the state machine.
-    #[error("the log of node {node} cannot be used: {problem}")]
     Log {
         /// The node that failed to start.
         node: NodeId,
@@ -51,7 +50,6 @@ pub enum StartError {
         problem: String,
     },
     /// A host cannot start a group.
-    #[error("group {group} {problem}")]
     Group {
         /// The group that failed to start.
         group: GroupId,
@@ -59,10 +57,31 @@ pub enum StartError {
         problem: String,
     },
     /// The node was started outside of a tokio runtime.
-    #[error(
-        "a node must be started within a tokio runtime: call `start` from an async function, or enter one first"
-    )]
     NoRuntime,
+}
+
+impl Explain for StartError {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::ClusterName { name } => {
+                Explanation::new(format!("the cluster name {name:?} is not 1 to 64 bytes long"))
+                    .with_remedy("choose a name within that")
+            }
+            Self::Members { node, problem } => {
+                Explanation::new(format!("node {node} cannot start: {problem}"))
+            }
+            Self::Options { field, problem } => Explanation::new(format!("the option {field} {problem}")),
+            Self::Storage(error) => error.explain(),
+            Self::Transport(error) => Explanation::new(error),
+            Self::Log { node, problem } => {
+                Explanation::new(format!("the log of node {node} cannot be used: {problem}"))
+            }
+            Self::Group { group, problem } => Explanation::new(format!("group {group} {problem}")),
+            Self::NoRuntime => Explanation::new(
+                "a node must be started within a tokio runtime: call `start` from an async function, or enter one first",
+            ),
+        }
+    }
 }
 
 /// Implements `Debug` as `Display`. A `main` that returns an error prints it with `Debug`, which should show the cause and the remedy.
@@ -104,11 +123,11 @@ impl StartError {
 /// Only after [`OutcomeUnknown`](Self::OutcomeUnknown) may the failed attempt have taken effect; see
 /// [`may_have_happened`](Self::may_have_happened). The node keeps running after every error except [`Stopped`](Self::Stopped).
 #[derive(Clone, PartialEq, Eq, Error)]
+#[error("{}", self.explain())]
 #[non_exhaustive]
 pub enum Error {
     /// No leader was reached before the deadline, or this node was removed from the cluster. **The request had no effect.** Retry the
     /// request, at another member if this node was removed.
-    #[error("{}; it did not happen, {}", why_no_leader(*waited, *removed), if removed.is_some() { "ask a member" } else { "try again" })]
     NoLeader {
         /// The time that the node spent trying.
         waited: Duration,
@@ -116,15 +135,11 @@ pub enum Error {
         removed: Option<Index>,
     },
     /// Too many requests are in flight. **The request had no effect.** Retry the request later.
-    #[error(
-        "the node is busy: {bytes_max} bytes of requests are in flight; it did not happen, try again later"
-    )]
     Busy {
         /// The node's budget for requests in flight, in bytes.
         bytes_max: usize,
     },
     /// The request exceeds a size limit. **The request had no effect,** and a retry fails too.
-    #[error("the request takes {bytes} bytes, over the limit of {bytes_max}; it did not happen")]
     TooLarge {
         /// The size of the request, in bytes.
         bytes: usize,
@@ -132,77 +147,81 @@ pub enum Error {
         bytes_max: usize,
     },
     /// The node or its engine rejected the request. **The request had no effect.**
-    #[error("{reason}; it did not happen")]
     Refused {
         /// The reason for the rejection.
         reason: String,
     },
     /// **The request may have taken effect, or may still take effect.** Read the state before you retry, or make the command idempotent.
     /// If [`was_applied`](Self::was_applied) returns `true`, the command was applied and only its response is lost.
-    #[error("{}", unknown_outcome(reason))]
     OutcomeUnknown {
         /// The reason why the outcome is unknown.
         reason: &'static str,
     },
     /// The session is unknown, because it expired, was closed or was evicted. **This attempt had no effect,** but an earlier attempt of the
     /// same command may have been applied. Open a new session for the next commands.
-    #[error("session {session} is unknown or has expired; this attempt did not happen, open a new session")]
     SessionExpired {
         /// The unknown session.
         session: SessionId,
     },
     /// The disk has no free space for new entries. **The request had no effect.** The node accepts requests again once space is freed.
-    #[error("the disk is full; it did not happen, make room and try again")]
     StorageFull,
     /// The node has stopped, or a client reached no member; [`is_unreachable`](Self::is_unreachable) distinguishes the cases. **The request
     /// had no effect.** Restart the node, or check the client's addresses.
-    #[error("{}", why_stopped(cause, self.is_unreachable()))]
     Stopped {
         /// The reason why the node stopped, or why no member was reached.
         cause: Arc<str>,
     },
     /// This node's state machine did not reach the committed entries before the deadline, because it applies slowly or the node is catching
     /// up. **The request had no effect.** Retry the request, preferably at another member.
-    #[error(
-        "this node's state machine did not catch up with the log within {} ms, because it applies slowly or the node is behind; it did not happen, try again or ask another member",
-        waited.as_millis()
-    )]
     Lagging {
         /// The time that the request waited.
         waited: Duration,
     },
 }
 
-/// Returns the message of an [`Error::Stopped`]. A program also prints that message when its node ends, and the cause may then be a
-/// committed command. So the message of a stopped node does not say that something did not happen.
-fn why_stopped(cause: &str, is_unreachable: bool) -> String {
-    if is_unreachable {
-        format!("{cause}; it did not happen")
-    } else {
-        format!("the node has stopped: {cause}; the requests that it refuses have no effect")
-    }
-}
-
-/// The prefix of the cause of an [`Error::Stopped`] when no member was reached.
-const UNREACHABLE: &str = "no member answers at ";
-
-/// The prefix of the cause of an [`Error::Stopped`] when a connection was opened, but its handshake failed.
-const HANDSHAKE: &str = "the handshake with ";
-
-/// The prefix of the reason of an [`Error::OutcomeUnknown`] when only the response is lost.
-const APPLIED: &str = "the command was applied, but ";
-
-fn unknown_outcome(reason: &str) -> String {
-    if reason.starts_with(APPLIED) {
-        return reason.to_owned();
-    }
-    format!("the outcome is unknown: {reason}; it may have happened")
-}
-
-fn why_no_leader(waited: Duration, removed: Option<Index>) -> String {
-    match removed {
-        Some(at) => format!("this node was removed from the cluster (as of entry {at})"),
-        None => format!("no leader could be reached within {} ms", waited.as_millis()),
+impl Explain for Error {
+    fn explain(&self) -> Explanation {
+        let no_effect = |cause: &str| Explanation::new(cause).with_no_effect();
+        match self {
+            Self::NoLeader { waited, removed: None } => {
+                no_effect(&format!("no leader could be reached within {} ms", waited.as_millis()))
+                    .with_remedy("try again")
+            }
+            Self::NoLeader { removed: Some(at), .. } => {
+                no_effect(&format!("this node was removed from the cluster (as of entry {at})"))
+                    .with_remedy("ask a member")
+            }
+            Self::Busy { bytes_max } => {
+                no_effect(&format!("the node is busy: {bytes_max} bytes of requests are in flight"))
+                    .with_remedy("try again later")
+            }
+            Self::TooLarge { bytes, bytes_max } => {
+                no_effect(&format!("the request takes {bytes} bytes, over the limit of {bytes_max}"))
+            }
+            Self::Refused { reason } => no_effect(reason),
+            Self::OutcomeUnknown { reason } if self.was_applied() => Explanation::new(reason),
+            Self::OutcomeUnknown { reason } => Explanation::new(format!("the outcome is unknown: {reason}"))
+                .with_outcome("it may have happened"),
+            Self::SessionExpired { session } => {
+                Explanation::new(format!("session {session} is unknown or has expired"))
+                    .with_outcome("this attempt did not happen")
+                    .with_remedy("open a new session")
+            }
+            Self::StorageFull => no_effect("the disk is full").with_remedy("make room and try again"),
+            Self::Stopped { cause } if self.is_unreachable() => no_effect(cause),
+            // A program also prints this message when its node ends, and the cause may then be a
+            // committed command. So the message does not say that something did not happen.
+            Self::Stopped { cause } => Explanation::new(format!("the node has stopped: {cause}"))
+                .with_outcome("the requests that it refuses have no effect"),
+            Self::Lagging { waited } => {
+                let cause = format!(
+                    "this node's state machine did not catch up with the log within {} ms, because it \
+                     applies slowly or the node is behind",
+                    waited.as_millis()
+                );
+                no_effect(&cause).with_remedy("try again or ask another member")
+            }
+        }
     }
 }
 
@@ -214,40 +233,50 @@ impl Error {
 
     /// Returns whether the command was certainly applied, and only its response is lost. Do not repeat such a command.
     pub fn was_applied(&self) -> bool {
-        matches!(self, Self::OutcomeUnknown { reason } if reason.starts_with(APPLIED))
+        matches!(self, Self::OutcomeUnknown { reason } if LostResponse::from_text(reason).is_some())
     }
 
     /// Creates the error for a request that was not sent because no member was reachable at `address`. For authors of clients.
     #[must_use]
     pub fn unreachable(address: &str, problem: &str) -> Self {
-        Self::Stopped { cause: format!("{UNREACHABLE}{address}: {problem}").into() }
+        Self::Stopped { cause: Unavailability::Unreachable { address, problem }.to_text().into() }
     }
 
     /// Creates the error for a request that was not sent because the handshake with `address` failed, for example because of a wrong secret.
     /// The error counts as [unreachable](Self::is_unreachable). For authors of clients.
     #[must_use]
     pub fn handshake_failed(address: &str, problem: &str) -> Self {
-        Self::Stopped { cause: format!("{HANDSHAKE}{address} failed: {problem}").into() }
+        Self::Stopped { cause: Unavailability::HandshakeFailed { address, problem }.to_text().into() }
     }
 
     /// Returns whether this error is [unreachable](Self::is_unreachable) although a process accepted the connection.
     pub fn is_handshake_failure(&self) -> bool {
-        matches!(self, Self::Stopped { cause } if cause.starts_with(HANDSHAKE))
+        matches!(self.unavailability(), Some(Unavailability::HandshakeFailed { .. }))
     }
 
     /// Returns whether this is a [`Stopped`](Self::Stopped) error because no member was reachable, and not because a node has stopped.
     pub fn is_unreachable(&self) -> bool {
-        matches!(self, Self::Stopped { cause } if cause.starts_with(UNREACHABLE))
-            || self.is_handshake_failure()
+        matches!(
+            self.unavailability(),
+            Some(Unavailability::Unreachable { .. } | Unavailability::HandshakeFailed { .. })
+        )
+    }
+
+    /// Returns the cause of a [`Stopped`](Self::Stopped) error, and `None` for any other error.
+    fn unavailability(&self) -> Option<Unavailability<'_>> {
+        match self {
+            Self::Stopped { cause } => Some(Unavailability::from_text(cause)),
+            _ => None,
+        }
     }
 }
 
 /// The error of a log storage or a snapshot storage.
 #[derive(Clone, Error)]
+#[error("{}", self.explain())]
 #[non_exhaustive]
 pub enum StorageError {
     /// The operating system reported an error.
-    #[error("{what} {}: {source}", path.display())]
     Io {
         /// The operation that failed, such as `cannot sync`.
         what: &'static str,
@@ -257,7 +286,6 @@ pub enum StorageError {
         source: Arc<io::Error>,
     },
     /// Acknowledged data is corrupt. The storage was not modified.
-    #[error("{} is damaged at byte {offset}: {problem}", file.display())]
     Corrupt {
         /// The corrupt file.
         file: PathBuf,
@@ -267,7 +295,6 @@ pub enum StorageError {
         problem: String,
     },
     /// The log belongs to another cluster, node or engine.
-    #[error("{} belongs to {field} {found}, not {expected}; {remedy}", path.display())]
     Foreign {
         /// The directory or file.
         path: PathBuf,
@@ -281,7 +308,6 @@ pub enum StorageError {
         remedy: &'static str,
     },
     /// The format is newer than this program, or no longer supported.
-    #[error("{} has format version {found}; {}", path.display(), version_remedy(*found, *oldest, *supported))]
     Version {
         /// The file with the unsupported format.
         path: PathBuf,
@@ -293,26 +319,59 @@ pub enum StorageError {
         supported: u32,
     },
     /// Another process has the directory open.
-    #[error("{} is in use by another process; stop that one, or choose another directory", path.display())]
     Locked {
         /// The locked directory.
         path: PathBuf,
     },
     /// The disk is full. Acknowledged data is safe.
-    #[error("no space is left on the disk that holds {}", path.display())]
     Full {
         /// The directory on the full disk.
         path: PathBuf,
     },
     /// An earlier write or sync failed, so the storage can no longer guarantee durability.
-    #[error("an earlier write failed, so this storage accepts no more; restart the node")]
     Poisoned,
     /// The storage does not support the operation.
-    #[error("{what}")]
     Unsupported {
         /// The description of the unsupported operation.
         what: &'static str,
     },
+}
+
+impl Explain for StorageError {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::Io { what, path, source } => {
+                Explanation::new(format!("{what} {}: {source}", path.display()))
+            }
+            Self::Corrupt { file, offset, problem } => {
+                let Corruption { fault, remedy } = Corruption::from_text(problem);
+                let damage =
+                    Explanation::new(format!("{} is damaged at byte {offset}: {fault}", file.display()));
+                match remedy {
+                    Some(remedy) => damage.with_remedy(remedy),
+                    None => damage,
+                }
+            }
+            Self::Foreign { path, field, found, expected, remedy } => {
+                Explanation::new(format!("{} belongs to {field} {found}, not {expected}", path.display()))
+                    .with_remedy(remedy)
+            }
+            Self::Version { path, found, oldest, supported } => {
+                Explanation::new(format!("{} has format version {found}", path.display()))
+                    .with_remedy(version_remedy(*found, *oldest, *supported))
+            }
+            Self::Locked { path } => {
+                Explanation::new(format!("{} is in use by another process", path.display()))
+                    .with_remedy("stop that one, or choose another directory")
+            }
+            Self::Full { path } => {
+                Explanation::new(format!("no space is left on the disk that holds {}", path.display()))
+            }
+            Self::Poisoned => Explanation::new("an earlier write failed, so this storage accepts no more")
+                .with_remedy("restart the node"),
+            Self::Unsupported { what } => Explanation::new(what),
+        }
+    }
 }
 
 /// Returns the remedy for a file with the unsupported format version `found`.
@@ -330,6 +389,52 @@ impl StorageError {
         move |source| match source.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::Full { path },
             _ => Self::Io { what, path, source: Arc::new(source) },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn request_errors_have_released_messages() {
+        let waited = Duration::from_millis(5);
+        let session = SessionId { index: Index(7), offset: 3 };
+        let applied = "the command was applied, but its response is lost";
+        for (error, message) in [
+            (
+                Error::NoLeader { waited, removed: None },
+                "no leader could be reached within 5 ms; it did not happen, try again",
+            ),
+            (
+                Error::NoLeader { waited, removed: Some(Index(9)) },
+                "this node was removed from the cluster (as of entry 9); it did not happen, ask a member",
+            ),
+            (
+                Error::Busy { bytes_max: 6 },
+                "the node is busy: 6 bytes of requests are in flight; it did not happen, try again later",
+            ),
+            (
+                Error::TooLarge { bytes: 2, bytes_max: 1 },
+                "the request takes 2 bytes, over the limit of 1; it did not happen",
+            ),
+            (Error::Refused { reason: "why".to_owned() }, "why; it did not happen"),
+            (Error::OutcomeUnknown { reason: "why" }, "the outcome is unknown: why; it may have happened"),
+            (Error::OutcomeUnknown { reason: applied }, applied),
+            (
+                Error::SessionExpired { session },
+                "session 7.3 is unknown or has expired; this attempt did not happen, open a new session",
+            ),
+            (Error::StorageFull, "the disk is full; it did not happen, make room and try again"),
+            (
+                Error::Stopped { cause: "why".into() },
+                "the node has stopped: why; the requests that it refuses have no effect",
+            ),
+            (Error::unreachable("a:1", "why"), "no member answers at a:1: why; it did not happen"),
+            (Error::handshake_failed("a:1", "why"), "the handshake with a:1 failed: why; it did not happen"),
+        ] {
+            assert_eq!(error.to_string(), message);
         }
     }
 }

@@ -90,7 +90,11 @@ mod encoding;
 mod engine;
 mod engine_support;
 mod error;
+mod explanation;
 pub mod health;
+#[doc(hidden)]
+pub mod internal;
+mod legacy;
 mod log;
 mod membership;
 #[doc(hidden)]

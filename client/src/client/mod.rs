@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use consensus_api::internal::LostResponse;
 use consensus_api::{Error, GroupId, Index, NodeId, Payload, Queryable, SessionOp};
 use futures::future::BoxFuture;
 use node::{ReadLevel, SessionAnswer};
@@ -73,9 +74,8 @@ struct Shared {
     session: Mutex<Option<Arc<Session>>>,
 }
 
-const RESPONSE_UNAVAILABLE: &str = "the command was applied, but its response is too large or cannot be encoded; make the response smaller, or \
-                           see the members' warning `a response cannot be encoded` for the type, the attribute and the remedy";
-const RESPONSE_UNDECODABLE: &str = "the command was applied, but its response does not decode; build the client and the members with the same types";
+const RESPONSE_UNAVAILABLE: &str = LostResponse::Unavailable.to_text();
+const RESPONSE_UNDECODABLE: &str = LostResponse::Undecodable.to_text();
 const SESSION_GONE: &str = "the session ended while the command was in flight";
 
 impl<S: Queryable> Client<S> {

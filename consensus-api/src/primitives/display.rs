@@ -1,11 +1,35 @@
 //! `Display` and `Debug` for IDs, positions and times. `Display` is for operators; `Debug` adds a short marker of the type.
 
 use std::fmt::{Debug, Display, Formatter, Result};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::{
     ClusterId, ClusterName, EngineName, Generation, GroupId, Incarnation, Index, Lineage, LogTime, NodeId,
     StoreId, Time,
 };
+
+/// Whether this process shows node IDs in hexadecimal.
+static ARE_NODE_IDS_HEXADECIMAL: AtomicBool = AtomicBool::new(false);
+
+/// Makes all messages of this process show node IDs in hexadecimal, as etcd's tools do. A program
+/// calls this before it starts a node.
+///
+/// The setting changes the `Display` of [`NodeId`]. So a name, a label or the input of a digest
+/// must be formatted from the number `NodeId::0`.
+pub fn show_node_ids_in_hexadecimal() {
+    ARE_NODE_IDS_HEXADECIMAL.store(true, Ordering::Relaxed);
+}
+
+/// Returns whether [`show_node_ids_in_hexadecimal`] was called.
+pub fn are_node_ids_hexadecimal() -> bool {
+    ARE_NODE_IDS_HEXADECIMAL.load(Ordering::Relaxed)
+}
+
+impl Display for NodeId {
+    fn fmt(&self, f: &mut Formatter<'_>) -> Result {
+        if are_node_ids_hexadecimal() { write!(f, "{:x}", self.0) } else { write!(f, "{}", self.0) }
+    }
+}
 
 macro_rules! formats {
     ($($how:ident $type:ident($it:ident) $format:literal $($value:expr),+;)+) => {
@@ -19,8 +43,7 @@ macro_rules! formats {
 }
 
 formats! {
-    Display NodeId(node) "{}" node.0;
-    Debug NodeId(node) "n{}" node.0;
+    Debug NodeId(node) "n{}" node;
     Display GroupId(group) "{}" group.0;
     Debug GroupId(group) "group-{}" group.0;
     Display ClusterName(name) "{}" name.as_str();
@@ -35,8 +58,8 @@ formats! {
     Debug Incarnation(incarnation) "incarnation-{:x}" incarnation.0;
     Display Index(index) "{}" index.0;
     Debug Index(index) "#{}" index.0;
-    Display Generation(generation) "{}.{}" generation.round, generation.node.0;
-    Debug Generation(generation) "g{}.{}" generation.round, generation.node.0;
+    Display Generation(generation) "{}.{}" generation.round, generation.node;
+    Debug Generation(generation) "g{}.{}" generation.round, generation.node;
     Debug Time(time) "{}.{:06}s" time.0 / 1_000_000_000, time.0 % 1_000_000_000 / 1_000;
     Debug LogTime(time) "{}ms" time.0;
 }

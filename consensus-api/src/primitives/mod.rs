@@ -1,6 +1,6 @@
 //! The value types that all other modules use: IDs, log positions and time.
 
-mod display;
+pub(crate) mod display;
 pub(crate) mod identity;
 pub(crate) mod position;
 pub(crate) mod time;

@@ -148,7 +148,7 @@ impl std::error::Error for Stop {}
 impl serde::ser::Error for Stop {
     fn custom<T: fmt::Display>(message: T) -> Self {
         let mut message = message.to_string();
-        if message.starts_with("the enum variant ") && message.ends_with(" cannot be serialized") {
+        if crate::legacy::is_skipped_variant(&message) {
             message.push_str(
                 ", because it has `skip` or `skip_serializing`; remove the attribute, or use another variant",
             );
