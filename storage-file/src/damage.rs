@@ -7,6 +7,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use consensus_api::health::{Condition, ProblemKind};
+use consensus_api::internal::Corruption;
 use consensus_api::{GroupId, Index, Repair, StorageError};
 use rustix::io::Errno;
 
@@ -44,8 +45,8 @@ impl Fault {
     pub(crate) fn of(error: &StorageError, offset: u64) -> Option<Self> {
         match error {
             StorageError::Corrupt { file, offset, problem } => {
-                // A remedy follows the semicolon.
-                let problem = problem.split(';').next().unwrap_or_default().to_owned();
+                // A running node has other remedies than a node that starts.
+                let problem = Corruption::from_text(problem).fault.to_owned();
                 Some(Self { file: file.clone(), offset: *offset, problem })
             }
             StorageError::Io { path, source, .. } => {

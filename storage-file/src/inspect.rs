@@ -10,6 +10,7 @@ use consensus_api::{Entry, GroupId, LogSummary, NodeId, Op, StartError, StorageE
 
 use crate::disk::read_only::ReadOnlyFolder;
 use crate::disk::{Folder, Lock};
+use crate::error::ReadError;
 use crate::format::copy_guard;
 use crate::format::identity::{self, Owner};
 use crate::format::operation::{DecodedOp, LogId, LogOp};
@@ -161,7 +162,7 @@ impl Inspection {
                 Ok(Some(segment)) => segment,
                 Ok(None) => continue,
                 Err(error) => {
-                    each(Part::Unreadable(error))?;
+                    each(Part::Unreadable(error.into()))?;
                     continue;
                 }
             };
@@ -196,9 +197,13 @@ impl Inspection {
     /// The error that a starting node would report.
     pub fn verify(&self, mut progress: impl FnMut(u64)) -> Result<Verdict, StartError> {
         let directory = &*self.directory;
-        let found = recover_read_only(directory, &mut progress);
-        let ReadOnlyRecovery { owner, copied, recovery } =
-            found.or_else(|error| Err(segment::with_store_id(error, validation::store_of(directory)?)))?;
+        let ReadOnlyRecovery { owner, copied, recovery } = match recover_read_only(directory, &mut progress) {
+            Ok(found) => found,
+            Err(error) => {
+                let error = error.in_store(validation::store_of(directory)?);
+                return Err(StartError::Storage(error.into()));
+            }
+        };
         for (id, log) in recovery.logs.iter() {
             let group_directory = (id != LogId::FIRST).then(|| snapshots::directory_name(id, owner.store));
             let newest = snapshots::verify(&SnapshotDirectory::new(self.directory.clone(), group_directory))?;
@@ -244,11 +249,8 @@ impl Inspection {
         group: GroupId,
         entry: impl FnMut(Entry) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        reader::read_all_entries(
-            &*self.directory,
-            &verdict.logs.of_group(group).ok_or(NO_GROUP)?.extents,
-            entry,
-        )
+        let log = verdict.logs.of_group(group).ok_or(NO_GROUP)?;
+        Ok(reader::read_all_entries(&*self.directory, &log.extents, entry)?)
     }
 }
 
@@ -273,9 +275,9 @@ struct ReadOnlyRecovery {
 fn recover_read_only(
     directory: &dyn Folder,
     progress: &mut dyn FnMut(u64),
-) -> Result<ReadOnlyRecovery, StorageError> {
+) -> Result<ReadOnlyRecovery, ReadError> {
     if !validation::exists(directory)? {
-        return Err(NO_LOG);
+        return Err(NO_LOG.into());
     }
     let owner = identity::owner(directory)?;
     let copied = match copy_guard::check(directory, owner.store, false) {
@@ -318,7 +320,7 @@ fn walk_batches(
             }
             Err(ScanError::Failed(error)) => return each(Part::Unreadable(error)),
             Err(ScanError::InvalidBatch(problem)) if end.is_some() => {
-                return each(Part::Unreadable(damaged(problem)));
+                return each(Part::Unreadable(damaged(problem.to_string())));
             }
             Err(ScanError::InvalidBatch(_)) => break,
         }

@@ -126,6 +126,7 @@ mod compat;
 mod config;
 mod damage;
 pub mod disk;
+mod error;
 #[cfg(any(test, feature = "test-disks"))]
 #[doc(hidden)]
 pub mod faulty;
@@ -134,7 +135,10 @@ mod groups;
 mod index;
 #[cfg(feature = "tool")]
 pub mod inspect;
+#[doc(hidden)]
+pub mod internal;
 mod io_thread;
+mod legacy;
 mod log;
 mod mutex;
 mod owner;

@@ -16,9 +16,11 @@ use consensus_api::{Entry, Index, LogReader, StorageError};
 
 use crate::damage::{Fault, Subject};
 use crate::disk::{File, Folder, is_out_of_files};
+use crate::error::{DamagedLog, ReadError};
 use crate::format::batch::{ALIGNMENT, BatchHeader, HEADER_BYTES};
+use crate::format::decode_error::DecodeError;
 use crate::format::operation::{self, DecodedOp, LogId, Seed};
-use crate::format::segment::{self, REMEDY, Segment};
+use crate::format::segment::Segment;
 use crate::index::extents::{Extent, Extents};
 use crate::io_thread::IoThread;
 use crate::shared::Shared;
@@ -72,7 +74,8 @@ fn read(
     let mut entries: Vec<Entry> = Vec::new();
     let mut bytes = 0;
     for extent in extents {
-        for entry in read_extent(directory, extent).inspect_err(|error| report(shared, extent, error))? {
+        let found = read_extent(directory, extent).map_err(StorageError::from);
+        for entry in found.inspect_err(|error| report(shared, extent, error))? {
             if bytes >= bytes_max && !entries.is_empty() {
                 return Ok(entries);
             }
@@ -88,9 +91,13 @@ pub(crate) fn read_all_entries(
     directory: &dyn Folder,
     extents: &Extents,
     mut each: impl FnMut(Entry) -> Result<(), StorageError>,
-) -> Result<(), StorageError> {
-    let all = extents.find(&(Index::ZERO..Index(u64::MAX)), u64::MAX);
-    all.iter().try_for_each(|extent| read_extent(directory, extent)?.into_iter().try_for_each(&mut each))
+) -> Result<(), ReadError> {
+    for extent in &extents.find(&(Index::ZERO..Index(u64::MAX)), u64::MAX) {
+        for entry in read_extent(directory, extent)? {
+            each(entry)?;
+        }
+    }
+    Ok(())
 }
 
 /// Opens a segment's file. Retries while too many files are open, which is temporary.
@@ -105,7 +112,7 @@ fn open(directory: &dyn Folder, segment: &Segment) -> io::Result<Arc<dyn File>> 
 }
 
 /// Reads and verifies the live entries of one extent.
-pub(crate) fn read_extent(directory: &dyn Folder, extent: &Extent) -> Result<Vec<Entry>, StorageError> {
+pub(crate) fn read_extent(directory: &dyn Folder, extent: &Extent) -> Result<Vec<Entry>, ReadError> {
     let segment = &extent.segment;
     let mut bytes = vec![0; extent.bytes as usize];
     let read = open(directory, segment).and_then(|file| file.read_at(&mut bytes, extent.offset));
@@ -122,14 +129,15 @@ pub(crate) fn read_extent(directory: &dyn Folder, extent: &Extent) -> Result<Vec
         }
         let (op, op_bytes) = match operation::decode(rest, segment.seed) {
             Ok(decoded) => decoded,
-            Err(problem) => return Err(damaged(extent, offset, expected, &problem)),
+            Err(problem) => return Err(damaged(extent, offset, expected, problem)),
         };
         consumed += op_bytes;
         let DecodedOp::Put(found) = op else { continue };
         for entry in found.each(|body| bytes.slice_ref(body)) {
-            let entry = entry.map_err(|problem| damaged(extent, offset, expected, &problem.to_string()))?;
+            let entry =
+                entry.map_err(|error| damaged(extent, offset, expected, DecodeError::Record(error)))?;
             if entry.index > expected {
-                return Err(damaged(extent, offset, expected, "found another entry in its place"));
+                return Err(damaged(extent, offset, expected, "found another entry in its place".into()));
             }
             // Entries with a lower index were overwritten, truncated or compacted.
             if entry.index == expected {
@@ -141,7 +149,7 @@ pub(crate) fn read_extent(directory: &dyn Folder, extent: &Extent) -> Result<Vec
             }
         }
     }
-    Err(damaged(extent, extent.offset + u64::from(extent.bytes), expected, "the batch ends before it"))
+    Err(damaged(extent, extent.offset + u64::from(extent.bytes), expected, "the batch ends before it".into()))
 }
 
 /// Returns the length of the batch header or padding at the front of `at`, or `None` if `at` begins with neither.
@@ -155,8 +163,14 @@ fn gap_len(at: &[u8], seed: Seed, offset: u64) -> Option<usize> {
     Some(HEADER_BYTES + padding as usize)
 }
 
-fn damaged(extent: &Extent, offset: u64, index: Index, problem: &str) -> StorageError {
-    let problem = format!("entry {index} (of {} to {}): {problem}; {REMEDY}", extent.first, extent.last);
-    let error = StorageError::Corrupt { file: extent.segment.path.clone(), offset, problem };
-    segment::with_store_id(error, Some(extent.segment.header.store))
+/// Returns the error for the entry `index` of `extent`, which does not decode at `offset`.
+fn damaged(extent: &Extent, offset: u64, index: Index, problem: DecodeError) -> ReadError {
+    ReadError::Damaged(DamagedLog {
+        file: extent.segment.path.clone(),
+        offset,
+        kind: problem.damage_kind(),
+        fault: format!("entry {index} (of {} to {}): {problem}", extent.first, extent.last),
+        says_unchanged: false,
+        store: Some(extent.segment.header.store),
+    })
 }

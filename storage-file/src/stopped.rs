@@ -14,9 +14,10 @@ use crate::disk::read_only::ReadOnlyFolder;
 use crate::format::copy_guard;
 use crate::format::identity::{self, Owner};
 use crate::format::segment;
+use crate::legacy::DirectoryOfHost;
 use crate::log::FileLog;
 use crate::reader::FileReader;
-use crate::startup::{self, validation};
+use crate::startup::validation;
 use crate::{recovery, snapshots};
 
 /// The subdirectory for the log, in the data directory of a service that has further files.
@@ -107,9 +108,9 @@ impl LogStorage for StoppedLog {
         let directory = &*self.log.resources.directory;
         let (store, is_substitute) = identity::check(directory, identity)?;
         let found = recovery::recover(directory, store, recovery::threads(), None, &mut |_| ());
-        let found = found.map_err(|error| segment::with_store_id(error, Some(store)))?;
+        let found = found.map_err(|error| error.in_store(Some(store)))?;
         if found.logs.is_shared() {
-            return Err(startup::has_groups(directory));
+            return Err(DirectoryOfHost { path: directory.path().to_owned() }.into_error());
         }
         let outline = found.logs.first.summary.clone();
         *self.log.resources.shared.logs() = found.logs;

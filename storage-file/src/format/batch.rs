@@ -8,6 +8,7 @@ use bytes::{Buf, BufMut};
 use consensus_api::mutation::mutated;
 use consensus_api::{Index, Op};
 
+use crate::format::decode_error::DecodeError;
 use crate::format::operation::{self, DecodedOp, LogId, LogOp, Seed};
 
 pub(crate) const HEADER_BYTES: usize = 48;
@@ -229,7 +230,7 @@ pub(crate) fn decode_body<'a>(
     seed: Seed,
     headers: &mut Vec<u8>,
     mut each: impl FnMut(DecodedOp<'a>, usize, usize),
-) -> Result<(), String> {
+) -> Result<(), DecodeError> {
     headers.clear();
     let mut offset = 0;
     for _ in 0..header.op_count {
@@ -246,7 +247,7 @@ pub(crate) fn decode_body<'a>(
         offset += bytes;
     }
     if crc32c::crc32c(headers) != header.ops_checksum {
-        return Err("the operations are not those the batch was written with".to_owned());
+        return Err("the operations are not those the batch was written with".into());
     }
     Ok(())
 }

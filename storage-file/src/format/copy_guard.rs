@@ -17,8 +17,6 @@ use crate::disk::Folder;
 
 pub(crate) const FILE: &str = "PLACE";
 const FILE_NEW: &str = "PLACE.new";
-/// Value of `field` in the [`StorageError::Foreign`] for a copied directory.
-pub(crate) const FIELD: &str = "file number";
 const MAGIC: [u8; 8] = *b"QRMPLACE";
 /// Format version without a file system ID. Version 1 held the inode of `IDENTITY`, which does not change when a copy is written over the
 /// files.
@@ -68,7 +66,7 @@ pub(crate) fn check(directory: &dyn Folder, store: StoreId, is_moved: bool) -> R
         return Err(foreign("volume", found, expected, SNAPSHOT_REMEDY));
     }
     let remedy = if volume.renumbers { RENUMBERED_REMEDY } else { COPY_REMEDY };
-    Err(foreign(FIELD, recorded.number, number.unwrap_or_default(), remedy))
+    Err(foreign("file number", recorded.number, number.unwrap_or_default(), remedy))
 }
 
 const COPY_REMEDY: &str = "it was copied or moved, or brought back from a copy: use the original, or, if this is the newest state \

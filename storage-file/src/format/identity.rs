@@ -3,10 +3,11 @@
 use std::io;
 
 use bytes::{Buf, BufMut};
-use consensus_api::{Identity, StorageError, StoreId};
+use consensus_api::{Identity, NodeId, StorageError, StoreId};
 
 use crate::disk::Folder;
-use crate::format::segment::{self, ASIDE, REMEDY, checksum};
+use crate::error::{DamagedLog, ReadError};
+use crate::format::segment::{self, ASIDE, checksum};
 
 pub(crate) const FILE: &str = "IDENTITY";
 
@@ -48,19 +49,19 @@ fn read(directory: &dyn Folder, name: &str) -> io::Result<Vec<u8>> {
 }
 
 /// Reads `IDENTITY` without comparing the owner. Fails if the file is damaged or has a newer version.
-pub(crate) fn owner(directory: &dyn Folder) -> Result<Owner, StorageError> {
+pub(crate) fn owner(directory: &dyn Folder) -> Result<Owner, ReadError> {
     let path = directory.path().join(FILE);
     let bytes = read(directory, FILE).map_err(StorageError::io("cannot read", &path))?;
     let Some((version, found)) = decode(&bytes) else {
-        let problem = format!("its content is invalid, so the owner of the log is unknown; {REMEDY}");
-        return Err(StorageError::Corrupt { file: path, offset: 0, problem });
+        let fault = "its content is invalid, so the owner of the log is unknown";
+        return Err(DamagedLog::lost(path, 0, fault).into());
     };
     let (oldest, supported) = (FORMAT_VERSION, FORMAT_VERSION_REPLACEMENT);
-    found.ok_or(StorageError::Version { path, found: version, oldest, supported })
+    Ok(found.ok_or(StorageError::Version { path, found: version, oldest, supported })?)
 }
 
 /// Reads `IDENTITY` and fails unless the log belongs to `identity`. Returns the store ID, and whether the store replaced a damaged store.
-pub(crate) fn check(directory: &dyn Folder, identity: &Identity) -> Result<(StoreId, bool), StorageError> {
+pub(crate) fn check(directory: &dyn Folder, identity: &Identity) -> Result<(StoreId, bool), ReadError> {
     let found = owner(directory)?;
     let store = (found.store, found.is_substitute);
     let fields = [
@@ -72,7 +73,7 @@ pub(crate) fn check(directory: &dyn Folder, identity: &Identity) -> Result<(Stor
         ),
         (
             "node",
-            found.node.to_string(),
+            NodeId(found.node).to_string(),
             identity.node.to_string(),
             "start as that node, or give this node its own directory",
         ),
@@ -86,7 +87,7 @@ pub(crate) fn check(directory: &dyn Folder, identity: &Identity) -> Result<(Stor
     for (field, found, expected, remedy) in fields {
         if found != expected {
             let path = directory.path().to_owned();
-            return Err(StorageError::Foreign { path, field, found, expected, remedy });
+            return Err(StorageError::Foreign { path, field, found, expected, remedy }.into());
         }
     }
     Ok(store)

@@ -2,6 +2,7 @@
 
 pub(crate) mod batch;
 pub(crate) mod copy_guard;
+pub(crate) mod decode_error;
 pub(crate) mod identity;
 pub(crate) mod operation;
 pub(crate) mod segment;

@@ -13,6 +13,8 @@ use consensus_api::{
     },
 };
 
+use crate::format::decode_error::DecodeError;
+
 /// Maximum size of an index extent in bytes, and therefore the most that a reader fetches for one small entry.
 pub(crate) const EXTENT_BYTES_MAX: u64 = 16 << 10;
 
@@ -308,9 +310,9 @@ impl DecodedOp<'_> {
     }
 }
 
-/// Decodes the operation at the front of `bytes`, and returns it with its length. The error describes the fault.
+/// Decodes the operation at the front of `bytes`, and returns it with its length.
 #[inline]
-pub(crate) fn decode(bytes: &[u8], seed: Seed) -> Result<(DecodedOp<'_>, usize), String> {
+pub(crate) fn decode(bytes: &[u8], seed: Seed) -> Result<(DecodedOp<'_>, usize), DecodeError> {
     let (header, payload) = split_header(bytes, seed)?;
     let op_bytes = header.padded_len();
     match header.kind() {
@@ -318,7 +320,7 @@ pub(crate) fn decode(bytes: &[u8], seed: Seed) -> Result<(DecodedOp<'_>, usize),
         kind @ (SELECT | REMOVE) => return Ok((DecodedOp::Log(LogOp::decode(kind, payload)?), op_bytes)),
         kind => return Ok((DecodedOp::Other(decode_other(kind, payload)?), op_bytes)),
     }
-    let entries = Run::decode(payload, header.extra_entries()).map_err(|error| error.to_string())?;
+    let entries = Run::decode(payload, header.extra_entries()).map_err(DecodeError::Record)?;
     if header.extra_entries() > 0 {
         let entry_range = || format!("entries {} to {}", entries.first().index, entries.last());
         let found = header.joint_checksum(payload).map_err(|error| format!("{}: {error}", entry_range()))?;
@@ -338,10 +340,7 @@ pub(crate) fn has_valid_checksums(bytes: &[u8], seed: Seed) -> Option<usize> {
     has_valid_checksums.then_some(header.padded_len())
 }
 
-/// Error text for valid data that this version cannot decode. Quarantine matches on this text.
-pub(crate) const NEWER: &str = "it was written by a newer version";
-
-fn decode_other(kind: u8, mut payload: &[u8]) -> Result<Op, String> {
+fn decode_other(kind: u8, mut payload: &[u8]) -> Result<Op, DecodeError> {
     let op = match kind {
         HARD_STATE => Op::HardState(Bytes::copy_from_slice(std::mem::take(&mut payload))),
         TRUNCATE_FROM => Op::TruncateFrom(Index(take_u64(&mut payload)?)),
@@ -356,9 +355,9 @@ fn decode_other(kind: u8, mut payload: &[u8]) -> Result<Op, String> {
             Op::SnapshotMark(SnapshotMark { index, generation, membership })
         }
         WATERMARK => Op::Watermark(Index(take_u64(&mut payload)?)),
-        _ => return Err(format!("unknown kind of operation {kind}: {NEWER}")),
+        _ => return Err(DecodeError::UnknownKind(kind)),
     };
-    if payload.is_empty() { Ok(op) } else { Err(TOO_LONG.to_owned()) }
+    if payload.is_empty() { Ok(op) } else { Err(TOO_LONG.into()) }
 }
 
 /// Returns the first index, last index and length of the entry operation at the front of `bytes`, even if the bodies are damaged. Used to

@@ -9,6 +9,7 @@ use bytes::{Buf, BufMut};
 use consensus_api::{StorageError, StoreId};
 
 use crate::disk::{File, Folder};
+use crate::error::{DamagedLog, ReadError};
 use crate::format::batch::{self, BatchHeader};
 use crate::format::operation::Seed;
 use crate::mutex::lock;
@@ -188,7 +189,7 @@ impl Segment {
     }
 
     /// Opens the segment `seq`. Returns `None` if the file is a spare.
-    pub(crate) fn open(directory: &dyn Folder, seq: u64) -> Result<Option<Self>, StorageError> {
+    pub(crate) fn open(directory: &dyn Folder, seq: u64) -> Result<Option<Self>, ReadError> {
         let name = file_name(seq);
         let path = directory.path().join(&name);
         let file = directory.open(&name).map_err(StorageError::io("cannot open", &path))?;
@@ -201,7 +202,7 @@ impl Segment {
             Err(HeaderProblem::Blank) => return Self::open_blank(&*file, size, path),
             Err(HeaderProblem::Version(found)) => {
                 let (oldest, supported) = (FORMAT_VERSION_MIN.into(), FORMAT_VERSION_WITH_GROUPS.into());
-                return Err(StorageError::Version { path, found: found.into(), oldest, supported });
+                return Err(StorageError::Version { path, found: found.into(), oldest, supported }.into());
             }
             Err(HeaderProblem::Damaged) => return Err(damaged(path, "its header is invalid")),
         };
@@ -214,7 +215,7 @@ impl Segment {
 
     /// Handles a file whose header page is all zeros. An all-zero file is a spare of version 2. Any other data means that the header was
     /// lost.
-    fn open_blank(file: &dyn File, size: u64, path: PathBuf) -> Result<Option<Self>, StorageError> {
+    fn open_blank(file: &dyn File, size: u64, path: PathBuf) -> Result<Option<Self>, ReadError> {
         let mut bytes = vec![0; BLANK_BYTES];
         for at in (0..size).step_by(BLANK_BYTES) {
             let chunk = &mut bytes[..(size - at).min(BLANK_BYTES as u64) as usize];
@@ -250,22 +251,9 @@ impl Segment {
 }
 
 /// Returns the error for a segment that cannot be read at all.
-pub(crate) fn damaged(file: PathBuf, problem: &str) -> StorageError {
-    let problem = format!("{problem}, so none of the entries in this segment can be read; {REMEDY}");
-    StorageError::Corrupt { file, offset: 0, problem }
+pub(crate) fn damaged(file: PathBuf, problem: &str) -> ReadError {
+    DamagedLog::lost(file, 0, format!("{problem}, so none of the entries in this segment can be read")).into()
 }
-
-/// Appends the store ID to the message of a [`StorageError::Corrupt`].
-pub(crate) fn with_store_id(mut error: StorageError, store: Option<StoreId>) -> StorageError {
-    if let (StorageError::Corrupt { problem, .. }, Some(store)) = (&mut error, store) {
-        *problem = format!("{problem} (this is store {store})");
-    }
-    error
-}
-
-/// Remedy that ends every error message about a damaged log.
-pub(crate) const REMEDY: &str = "to rejoin the cluster without this log, run `quorate log quarantine` on its directory (the recovery mode Quarantine); \
-                                 if no majority is left to readmit it, keep the directory: `quorate log truncate` saves the data before the damage";
 
 /// File name suffix of a file that was set aside. The store ID precedes the suffix.
 pub(crate) const ASIDE: &str = "aside";

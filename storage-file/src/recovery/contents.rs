@@ -3,11 +3,13 @@
 
 use std::sync::Arc;
 
-use consensus_api::{EntryKind, Index, StorageError};
+use consensus_api::{EntryKind, Index};
 
 use crate::disk::Folder;
+use crate::error::{DamageKind, DamagedLog, ReadError};
+use crate::format::decode_error::DecodeError;
 use crate::format::operation::{DecodedOp, LogId, LogOp};
-use crate::format::segment::{REMEDY, Segment};
+use crate::format::segment::Segment;
 use crate::index::extents::Span;
 use crate::index::logs::Logs;
 use crate::index::parts::{self, Part};
@@ -27,7 +29,7 @@ pub(crate) struct Contents {
     /// Checksum of the last valid header.
     pub(crate) prev_checksum: u32,
     /// Reason why the batch at `end` is invalid, if the scan tried to read that batch.
-    pub(crate) problem: Option<String>,
+    pub(crate) problem: Option<DecodeError>,
     /// True if the batch at `end` cannot be decoded although all its checksums match.
     pub(crate) has_valid_checksums: bool,
     /// Lowest and highest index of the entries that can be identified in the invalid batch.
@@ -52,7 +54,7 @@ impl Contents {
         directory: &dyn Folder,
         segment: &Segment,
         next: Option<&Segment>,
-    ) -> Result<Self, StorageError> {
+    ) -> Result<Self, ReadError> {
         let mut scan = Scan::new(segment, directory)?;
         if next.is_none() {
             scan.keep_unconfirmed()?;
@@ -68,7 +70,7 @@ impl Contents {
                     parts.push(Part::Log(LogOp::Select(LogId::FIRST)));
                 }
                 Ok(()) => {}
-                Err(ScanError::Failed(error)) => return Err(error),
+                Err(ScanError::Failed(error)) => return Err(error.into()),
                 Err(ScanError::InvalidBatch(found)) => {
                     // Roll back the parts that the invalid batch has added.
                     parts.truncate(count);
@@ -109,20 +111,22 @@ impl Contents {
     pub(crate) fn damage_error(
         &self,
         segment: &Segment,
+        kind: DamageKind,
         found: &str,
         proof: &str,
         intact: Index,
-    ) -> StorageError {
+    ) -> ReadError {
         let affected_entries = match self.salvaged {
             Some((low, high)) => format!("the batch held at least entries {low} to {high}"),
             None => "the entries in the batch can no longer be identified".to_owned(),
         };
-        let problem = format!(
-            "batch {}: {found}. It was acknowledged: {proof}; {affected_entries}; the log reached entry {intact} before it. Nothing \
-             was changed; {REMEDY}",
+        let fault = format!(
+            "batch {}: {found}. It was acknowledged: {proof}; {affected_entries}; the log reached entry \
+             {intact} before it",
             self.expected
         );
-        StorageError::Corrupt { file: segment.path.clone(), offset: self.end, problem }
+        let file = segment.path.clone();
+        DamagedLog { file, offset: self.end, kind, fault, says_unchanged: true, store: None }.into()
     }
 }
 

@@ -15,8 +15,9 @@ use consensus_api::mutation::mutated;
 use consensus_api::{Index, LogSummary, Op, SnapshotMark, StorageError, StoreId};
 
 use crate::disk::Folder;
+use crate::error::{DamageKind, DamagedLog, ReadError};
 use crate::format::batch;
-use crate::format::segment::{self, REMEDY, Segment};
+use crate::format::segment::{self, Segment};
 use crate::index::logs::Logs;
 use crate::recovery::contents::Contents;
 
@@ -70,7 +71,7 @@ pub(crate) fn recover(
     threads: usize,
     snapshot: Option<&SnapshotMark>,
     progress: &mut dyn FnMut(u64),
-) -> Result<RecoveredLog, StorageError> {
+) -> Result<RecoveredLog, ReadError> {
     let (segments, spares) = open_all(directory, store)?;
     let mut logs = Logs::default();
     let mut warnings = Vec::new();
@@ -111,7 +112,7 @@ pub(crate) fn recover(
 type Pair<'a> = (&'a Arc<Segment>, Option<&'a Arc<Segment>>);
 
 /// Reads the segments in `group` in parallel: the last on the calling thread, each of the others on a new thread.
-fn read_in_parallel(directory: &dyn Folder, group: &[Pair<'_>]) -> Vec<Result<Contents, StorageError>> {
+fn read_in_parallel(directory: &dyn Folder, group: &[Pair<'_>]) -> Vec<Result<Contents, ReadError>> {
     let read = |(segment, next): Pair<'_>| Contents::read(directory, segment, next.map(|next| &**next));
     let Some((last, others)) = group.split_last() else { return Vec::new() };
     thread::scope(|scope| {
@@ -132,7 +133,7 @@ fn read_in_parallel(directory: &dyn Folder, group: &[Pair<'_>]) -> Vec<Result<Co
 }
 
 /// Opens all segment files. Returns the segments in use, oldest first, and the numbers of the spares after them.
-fn open_all(directory: &dyn Folder, store: StoreId) -> Result<(Vec<Arc<Segment>>, Vec<u64>), StorageError> {
+fn open_all(directory: &dyn Folder, store: StoreId) -> Result<(Vec<Arc<Segment>>, Vec<u64>), ReadError> {
     let mut segments: Vec<Arc<Segment>> = Vec::new();
     let mut spares = Vec::new();
     let mut previous_seq: Option<u64> = None;
@@ -159,13 +160,8 @@ fn open_all(directory: &dyn Folder, store: StoreId) -> Result<(Vec<Arc<Segment>>
         if segment.header.store != store {
             let (found, expected) = (segment.header.store.to_string(), store.to_string());
             let remedy = "put the files back where they came from";
-            return Err(StorageError::Foreign {
-                path: segment.path,
-                field: "store",
-                found,
-                expected,
-                remedy,
-            });
+            let path = segment.path;
+            return Err(StorageError::Foreign { path, field: "store", found, expected, remedy }.into());
         }
         segments.push(Arc::new(segment));
         close_older(segments.iter());
@@ -187,10 +183,10 @@ pub(crate) fn list(directory: &dyn Folder) -> Result<Vec<u64>, StorageError> {
 }
 
 /// Returns the error for the missing or empty segment `seq`.
-fn missing_segment_error(directory: &dyn Folder, seq: u64, problem: &str) -> StorageError {
+fn missing_segment_error(directory: &dyn Folder, seq: u64, problem: &str) -> ReadError {
     let file = directory.path().join(segment::file_name(seq));
-    let problem = format!("{problem}, so entries are missing. Nothing was changed; {REMEDY}");
-    StorageError::Corrupt { file, offset: 0, problem }
+    let fault = format!("{problem}, so entries are missing");
+    DamagedLog { says_unchanged: true, ..DamagedLog::lost(file, 0, fault) }.into()
 }
 
 /// Verifies a segment other than the last. Such a segment was synced before `next` was started, so any fault in it is damage.
@@ -199,47 +195,54 @@ fn check_finished(
     segment: &Segment,
     next: &Segment,
     summary: &LogSummary,
-) -> Result<(), StorageError> {
+) -> Result<(), ReadError> {
     let proof = format!("segment {:016x} was started after it", next.header.seq);
+    let damage = |kind, found: &str| Err(contents.damage_error(segment, kind, found, &proof, summary.last()));
     if let Some(problem) = &contents.problem {
-        return Err(contents.damage_error(segment, problem, &proof, summary.last()));
+        return damage(problem.damage_kind(), &problem.to_string());
     }
     let follows = contents.end == next.header.prev_end
         && contents.expected == next.header.prev_last_batch.saturating_add(1);
     if follows {
         return Ok(());
     }
-    Err(contents.damage_error(segment, "the next segment does not follow this one", &proof, summary.last()))
+    damage(DamageKind::Lost, "the next segment does not follow this one")
 }
 
 /// Decides whether the last segment ends cleanly, is torn, or is damaged.
 fn check_last(
-    mut contents: Contents,
+    contents: Contents,
     segment: &Arc<Segment>,
     summary: &LogSummary,
     warnings: &mut Vec<String>,
-) -> Result<LastSegment, StorageError> {
-    let problem = contents.problem.take().unwrap_or_default();
-    let damage = |found: &str, proof: &str| Err(contents.damage_error(segment, found, proof, summary.last()));
+) -> Result<LastSegment, ReadError> {
+    let (kind, problem) = match &contents.problem {
+        Some(problem) => (problem.damage_kind(), problem.to_string()),
+        None => (DamageKind::Lost, String::new()),
+    };
+    let damage = |kind, found: &str, proof: &str| {
+        Err(contents.damage_error(segment, kind, found, proof, summary.last()))
+    };
     let length_problem = format!("the file is {} bytes long", contents.file_bytes);
     if contents.file_bytes < segment.header.prepared_bytes {
         let proof = format!("it was allocated with {} bytes", segment.header.prepared_bytes);
-        return damage(&length_problem, &proof);
+        return damage(DamageKind::Lost, &length_problem, &proof);
     }
     let tail = &contents.tail;
     let stated_bytes = u64::from(contents.file_pages.max(tail.file_pages)) * batch::PAGE_BYTES;
     if contents.file_bytes < stated_bytes {
-        return damage(&length_problem, &format!("a batch records a length of {stated_bytes} bytes"));
+        let proof = format!("a batch records a length of {stated_bytes} bytes");
+        return damage(DamageKind::Lost, &length_problem, &proof);
     }
     let mut proof = tail.proof;
     if mutated("file/corrupt-middle-truncated") {
         proof = None;
     }
     if let Some(proof) = proof {
-        return damage(&problem, &format!("a later batch, at byte {proof}, confirms it"));
+        return damage(kind, &problem, &format!("a later batch, at byte {proof}, confirms it"));
     }
     if contents.has_valid_checksums {
-        return damage(&problem, CHECKSUMS_MATCH);
+        return damage(DamageKind::Undecodable, &problem, "all its checksums are right, so it was not torn");
     }
     warnings.extend(unclean_shutdown_warning(&contents, segment, &problem, summary.last()));
     Ok(LastSegment {
@@ -255,9 +258,6 @@ fn check_last(
         unconfirmed: contents.unconfirmed,
     })
 }
-
-/// Error text for an undecodable batch that must have been written completely. Quarantine matches on this text.
-pub(crate) const CHECKSUMS_MATCH: &str = "all its checksums are right, so it was not torn";
 
 /// Returns the warning for a log that was not closed cleanly, if a batch may have been lost or truncated.
 fn unclean_shutdown_warning(

@@ -12,7 +12,9 @@ use std::collections::VecDeque;
 use consensus_api::{Index, StorageError};
 
 use crate::disk::Folder;
+use crate::error::ReadError;
 use crate::format::batch::{self, ALIGNMENT, BatchHeader, HEADER_BYTES};
+use crate::format::decode_error::DecodeError;
 use crate::format::operation::DecodedOp;
 use crate::format::segment::{self, Segment, SegmentHeader};
 use crate::recovery::read_buffer::{READ_BYTES, ReadBuffer};
@@ -20,8 +22,8 @@ use crate::recovery::read_buffer::{READ_BYTES, ReadBuffer};
 /// Reason why a scan cannot advance.
 #[derive(Debug)]
 pub(crate) enum ScanError {
-    /// No valid batch begins at the current offset. The text gives the reason.
-    InvalidBatch(String),
+    /// No valid batch begins at the current offset.
+    InvalidBatch(DecodeError),
     /// The file cannot be read.
     Failed(StorageError),
 }
@@ -32,9 +34,15 @@ impl From<StorageError> for ScanError {
     }
 }
 
+impl From<DecodeError> for ScanError {
+    fn from(error: DecodeError) -> Self {
+        Self::InvalidBatch(error)
+    }
+}
+
 impl From<String> for ScanError {
-    fn from(problem: String) -> Self {
-        Self::InvalidBatch(problem)
+    fn from(fault: String) -> Self {
+        Self::InvalidBatch(fault.into())
     }
 }
 
@@ -91,7 +99,7 @@ impl<'a> Scan<'a> {
     }
 
     /// Starts collecting the bytes that may not be durable. Call before the first batch is read.
-    pub(crate) fn keep_unconfirmed(&mut self) -> Result<(), StorageError> {
+    pub(crate) fn keep_unconfirmed(&mut self) -> Result<(), ReadError> {
         let page = self.buffer.at(0, segment::HEADER_BYTES as usize)?;
         if SegmentHeader::decode(page) != Ok((self.segment.header, self.segment.checksum)) {
             return Err(segment::damaged(self.segment.path.clone(), "its header differs between two reads"));

@@ -64,7 +64,7 @@ impl Verifier {
     /// Verifies the files that exist now. Later segments wait for the next pass, so that a pass ends even if the log grows faster.
     fn verify_all(&self) {
         let Target { directory, shared, .. } = &self.target;
-        let owner = identity::owner(&**directory).map(drop).map_err(|error| (error, 0));
+        let owner = identity::owner(&**directory).map(drop).map_err(|error| (error.into(), 0));
         self.record(Subject::Identity, owner, || true);
         let logs: Vec<LogId> = shared.logs().iter().map(|(id, _)| id).collect();
         let is_running = || !self.pace.stop.is_set();

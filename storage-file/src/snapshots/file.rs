@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
+use consensus_api::internal::{Corruption, CorruptionRemedy};
 use consensus_api::mutation::mutated;
 use consensus_api::{Generation, Index, Membership, SnapshotMark, StorageError};
 
@@ -252,10 +253,8 @@ fn read_block(file: &dyn File, at: u64, salt: u64, number: u64, len: usize) -> i
     Ok(Some(block).filter(|block| stored_len == len && stored == checksum(salt, number, block)))
 }
 
-fn damaged(file: PathBuf, offset: u64, problem: &str) -> StorageError {
-    let problem = format!(
-        "{problem}; a node replaces this file automatically: from its state while it runs, or from another member when it starts"
-    );
+fn damaged(file: PathBuf, offset: u64, fault: &str) -> StorageError {
+    let problem = Corruption { fault, remedy: Some(CorruptionRemedy::ReplaceSnapshot) }.to_text();
     StorageError::Corrupt { file, offset, problem }
 }
 

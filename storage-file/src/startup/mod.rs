@@ -8,6 +8,7 @@ use consensus_api::{Identity, Recovered, StorageError};
 use self::validation::Validated;
 use crate::config::FileLogConfig;
 use crate::disk::Folder;
+use crate::legacy::DirectoryOfHost;
 use crate::recovery::{LastSegment, RecoveredLog};
 use crate::snapshots;
 use crate::write::spare;
@@ -25,7 +26,7 @@ pub(crate) fn attach(
     let Validated { store, is_substitute, recovery } = validation::validate(&*directory, identity, config)?;
     let RecoveredLog { logs, segments, spares, last, warnings } = recovery;
     if logs.is_shared() && !allows_groups {
-        return Err(has_groups(&*directory));
+        return Err(DirectoryOfHost { path: directory.path().to_owned() }.into_error());
     }
     resync_tail(&*directory, &last)?;
     // Keep the first spare (a preallocated, unused segment file) if it has the configured size. Remove all other spares.
@@ -38,14 +39,6 @@ pub(crate) fn attach(
     *resources.shared.logs() = logs;
     let writer = Writer::start(resources, RecoveredSegments { store, segments, last, spare: spare_file })?;
     Ok((writer, recovered))
-}
-
-/// Returns the error for a directory with several groups that is opened as the log of a single node.
-pub(crate) fn has_groups(directory: &dyn Folder) -> StorageError {
-    let (found, expected) = ("with several groups".to_owned(), "a single node".to_owned());
-    let remedy =
-        "only the program that runs these groups can use it; after a lost majority, restore a backup";
-    StorageError::Foreign { path: directory.path().to_owned(), field: "a host", found, expected, remedy }
 }
 
 /// Rewrites and syncs the unconfirmed end of the last segment before the node acts on it.

@@ -5,10 +5,10 @@ use consensus_api::{Identity, SnapshotMark, StorageError, StoreId};
 use super::set_aside;
 use crate::config::{FileLogConfig, RecoveryMode};
 use crate::disk::Folder;
+use crate::error::{DamageKind, DamagedLog, ReadError};
 use crate::format::copy_guard;
 use crate::format::identity;
-use crate::format::operation;
-use crate::format::segment::{self, REMEDY, Segment, UNFINISHED};
+use crate::format::segment::{self, Segment, UNFINISHED};
 use crate::reader;
 use crate::recovery::read_buffer::ReadBuffer;
 use crate::recovery::{self, RecoveredLog};
@@ -30,64 +30,64 @@ pub(crate) fn validate(
     identity: &Identity,
     config: FileLogConfig,
 ) -> Result<Validated, StorageError> {
-    let mut error = match recover_or_create(directory, identity, config, None) {
-        Err(error) if is_recoverable(&error) => error,
-        found => return found,
+    let damage = match recover_or_create(directory, identity, config, None) {
+        Ok(found) => return Ok(found),
+        Err(ReadError::Other(error)) => return Err(error),
+        Err(ReadError::Damaged(damage)) => damage,
     };
     let store = store_of(directory)?;
     match (config.confirmed, store) {
-        (RecoveryMode::Quarantine, _) if is_lost(&error) => {
-            let rejected_store = store.unwrap_or_default();
-            set_aside::whole_log(directory, rejected_store)?;
-            // Until the new log exists, `snapshots/IDENTITY` shows that the directory had a log.
-            create(directory, identity, true)?;
-            let mut found = recover_or_create(directory, identity, config, None)?;
-            let cause = without_remedy(&error);
-            let warning = format!(
-                "store {rejected_store} was set aside, because {cause}; {} takes its place",
-                found.store
-            );
-            found.recovery.warnings.push(warning);
-            Ok(found)
+        (RecoveryMode::Quarantine, _) if damage.kind == DamageKind::Lost => {
+            quarantine(directory, identity, config, &damage, store.unwrap_or_default())
         }
-        (mode, Some(named_store)) if mode.truncates(named_store) => {
-            let newest = snapshots::newest(directory)?;
-            // The loop ends, because each truncation removes segments or shortens a segment.
-            while let StorageError::Corrupt { file, offset, .. } = &error {
-                let is_truncated = set_aside::truncate_log(directory, file, *offset, named_store)?;
-                match recover_or_create(directory, identity, config, newest.as_ref()) {
-                    Err(_) if !is_truncated => break,
-                    Err(next) => error = next,
-                    Ok(mut found) => {
-                        let warning = format!("UNSAFE: acknowledged data was cut off, as requested: {error}");
-                        found.recovery.warnings.push(warning);
-                        return Ok(found);
-                    }
-                }
-            }
-            Err(error)
-        }
-        _ => Err(segment::with_store_id(error, store)),
+        (mode, Some(store)) if mode.truncates(store) => truncate(directory, identity, config, damage, store),
+        _ => Err(ReadError::Damaged(damage).in_store(store).into()),
     }
 }
 
-/// Returns the message of an error about a damaged log, up to its remedy.
-pub(crate) fn without_remedy(error: &StorageError) -> String {
-    let error = error.to_string();
-    let cause = error.split(REMEDY).next().unwrap_or_default();
-    cause.trim_end_matches("; ").trim_end_matches(". Nothing was changed").to_owned()
+/// Sets the damaged log of `rejected_store` aside, and creates an empty log in its place.
+fn quarantine(
+    directory: &dyn Folder,
+    identity: &Identity,
+    config: FileLogConfig,
+    damage: &DamagedLog,
+    rejected_store: StoreId,
+) -> Result<Validated, StorageError> {
+    set_aside::whole_log(directory, rejected_store)?;
+    // Until the new log exists, `snapshots/IDENTITY` shows that the directory had a log.
+    create(directory, identity, true)?;
+    let mut found = recover_or_create(directory, identity, config, None)?;
+    let cause = damage.description();
+    let warning =
+        format!("store {rejected_store} was set aside, because {cause}; {} takes its place", found.store);
+    found.recovery.warnings.push(warning);
+    Ok(found)
 }
 
-/// Returns whether `error` reports damaged data or a copied directory, the errors to which a recovery mode may apply.
-fn is_recoverable(error: &StorageError) -> bool {
-    matches!(error, StorageError::Corrupt { .. } | StorageError::Foreign { field: copy_guard::FIELD, .. })
-}
-
-/// Returns whether `error` reports permanent data loss. Otherwise another version or setting can still read the log. If all nodes of a
-/// cluster quarantined such a log, no node could replicate it again.
-pub(crate) fn is_lost(error: &StorageError) -> bool {
-    let StorageError::Corrupt { problem, .. } = error else { return false };
-    !problem.contains(operation::NEWER) && !problem.contains(recovery::CHECKSUMS_MATCH)
+/// Cuts the log of `store` off before `damage`, and before each earlier damage that then appears.
+fn truncate(
+    directory: &dyn Folder,
+    identity: &Identity,
+    config: FileLogConfig,
+    mut damage: DamagedLog,
+    store: StoreId,
+) -> Result<Validated, StorageError> {
+    let newest = snapshots::newest(directory)?;
+    // The loop ends, because each truncation removes segments or shortens a segment.
+    loop {
+        let is_truncated = set_aside::truncate_log(directory, &damage.file, damage.offset, store)?;
+        match recover_or_create(directory, identity, config, newest.as_ref()) {
+            Ok(mut found) => {
+                let error = damage.to_error();
+                let warning = format!("UNSAFE: acknowledged data was cut off, as requested: {error}");
+                found.recovery.warnings.push(warning);
+                return Ok(found);
+            }
+            Err(_) if !is_truncated => return Err(damage.to_error()),
+            Err(ReadError::Damaged(next)) => damage = next,
+            Err(ReadError::Other(error)) => return Err(error),
+        }
+    }
 }
 
 /// Returns the directory's store ID from `IDENTITY`, `snapshots/IDENTITY` or a segment header, whichever is still readable.
@@ -106,7 +106,7 @@ fn recover_or_create(
     identity: &Identity,
     config: FileLogConfig,
     newest: Option<&SnapshotMark>,
-) -> Result<Validated, StorageError> {
+) -> Result<Validated, ReadError> {
     let (store, is_substitute) = if exists(directory)? {
         identity::check(directory, identity)?
     } else {
@@ -144,29 +144,27 @@ fn create(
 }
 
 /// Returns whether `directory` holds a log. Fails if `IDENTITY` is missing but other parts of a log exist.
-pub(crate) fn exists(directory: &dyn Folder) -> Result<bool, StorageError> {
+pub(crate) fn exists(directory: &dyn Folder) -> Result<bool, ReadError> {
     let names = directory.list().map_err(StorageError::io("cannot list", directory.path()))?;
     if names.iter().any(|name| name == identity::FILE) {
         return Ok(true);
     }
     if let Some(snapshot_store) = snapshots::store_of(directory)? {
         let file = directory.path().join(identity::FILE);
-        let problem =
-            format!("it is missing, though the snapshots of store {snapshot_store} are there; {REMEDY}");
-        return Err(StorageError::Corrupt { file, offset: 0, problem });
+        let fault = format!("it is missing, though the snapshots of store {snapshot_store} are there");
+        return Err(DamagedLog::lost(file, 0, fault).into());
     }
     // `IDENTITY` is written last, so without it only an empty segment 1 from an interrupted creation may exist.
     let segments = recovery::list(directory)?;
     if segments.iter().any(|seq| *seq != 1) || (segments == [1] && holds_batches(directory)?) {
         let file = directory.path().join(identity::FILE);
-        let problem = format!("it is missing, though there are segments; {REMEDY}");
-        return Err(StorageError::Corrupt { file, offset: 0, problem });
+        return Err(DamagedLog::lost(file, 0, "it is missing, though there are segments").into());
     }
     Ok(false)
 }
 
 /// Returns whether segment 1 is longer than its header.
-fn holds_batches(directory: &dyn Folder) -> Result<bool, StorageError> {
+fn holds_batches(directory: &dyn Folder) -> Result<bool, ReadError> {
     let Some(segment) = Segment::open(directory, 1)? else { return Ok(false) };
     Ok(ReadBuffer::new(&segment, directory)?.file_bytes() > segment::HEADER_BYTES)
 }

@@ -14,6 +14,7 @@ use serde_json::json;
 use super::print;
 use crate::config::{FileLogConfig, RecoveryMode};
 use crate::disk::Folder;
+use crate::error::{DamageKind, DamagedLog, ReadError};
 use crate::format::{copy_guard, identity};
 use crate::log::{FileLog, LOCK};
 use crate::startup::{set_aside, validation};
@@ -129,11 +130,11 @@ fn accept_moved(path: &Path) -> Result<Outcome, StorageError> {
     }
 }
 
-/// Reads the whole log, and returns the error that reports lost data, if any. Fails with any other reason for which a node refuses the log.
-fn damage(directory: &dyn Folder) -> Result<Option<StorageError>, StorageError> {
-    let read = || {
+/// Reads the whole log, and returns the place at which data is lost, if any. Fails with any other reason for which a node refuses the log.
+fn damage(directory: &dyn Folder) -> Result<Option<DamagedLog>, StorageError> {
+    let read = || -> Result<(), ReadError> {
         if !validation::exists(directory)? {
-            return Err(no_log(directory.path()));
+            return Err(no_log(directory.path()).into());
         }
         let store = identity::owner(directory)?.store;
         copy_guard::check(directory, store, false)?;
@@ -144,8 +145,9 @@ fn damage(directory: &dyn Folder) -> Result<Option<StorageError>, StorageError> 
             .try_for_each(|(_, log)| reader::read_all_entries(directory, &log.extents, |_| Ok(())))
     };
     match read() {
-        Err(error) if validation::is_lost(&error) => Ok(Some(error)),
-        read => read.map(|()| None),
+        Ok(()) => Ok(None),
+        Err(ReadError::Damaged(damage)) if damage.kind == DamageKind::Lost => Ok(Some(damage)),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -171,7 +173,7 @@ fn quarantine(path: &Path) -> Result<Outcome, StorageError> {
          The node has no vote until the leader has sent it the whole state. That needs a running majority without this node, and an engine \
          that can change its members (raft or multi-paxos).\n\
          Keep the *.aside files until `quorate status` shows the node as a voter.",
-        validation::without_remedy(&damage)
+        damage.description()
     )))
 }
 
@@ -179,8 +181,10 @@ fn truncate(path: &Path, accepted: Option<&str>) -> Result<Outcome, StartError> 
     let log = FileLog::open(path)?;
     let directory = log.resources.directory.clone();
     let Some(damage) = damage(&*directory)? else { return Ok(Outcome::Unchanged(INTACT.to_owned())) };
-    let identity::Owner { store, node, cluster, engine, .. } = identity::owner(&*directory)?;
-    let (node, damage) = (NodeId(node), validation::without_remedy(&damage));
+    let identity::Owner { store, node, cluster, engine, .. } =
+        identity::owner(&*directory).map_err(StorageError::from)?;
+    let node = NodeId(node);
+    let damage = damage.description();
     let Some(accepted) = accepted else {
         return Ok(Outcome::Unchanged(format!(
             "{damage}.\n\

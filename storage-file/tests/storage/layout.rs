@@ -4,6 +4,7 @@
 use bytes::{BufMut, Bytes};
 use consensus_api::{Entry, Generation, Index, Membership, NodeId, SnapshotMark, StoreId, record};
 use crc32c::crc32c;
+use quorate_storage_file::RecoveryMode;
 use quorate_storage_file::disk::Folder;
 use quorate_storage_file::simulated::SimulatedDisk;
 
@@ -238,5 +239,27 @@ fn invalid_log_operations_are_rejected() {
         let refusal =
             Host::open_in(shared_log_disk(&[&[wrong]]).folder(DIRECTORY), small_config()).err().unwrap();
         assert!(refusal.to_string().contains(words), "{refusal}");
+    }
+}
+
+/// Encodes an entry whose record header has `value` at the offset `at`.
+fn entry_with_header_byte(at: usize, value: u8) -> Vec<u8> {
+    let mut payload = Vec::new();
+    record::encode(&entry(1, 3, 21), &mut payload);
+    payload[at] = value;
+    operation(1, &payload)
+}
+
+/// If every member quarantined its log after a downgrade, the cluster would lose all data.
+#[test]
+fn log_of_newer_version_is_not_quarantined() {
+    let unknown_operation = operation(9, &[0; 12]);
+    let unknown_entry_kind = entry_with_header_byte(32, 0xff);
+    let unknown_entry_flag = entry_with_header_byte(33, 1);
+    for newer in [unknown_operation, unknown_entry_kind, unknown_entry_flag] {
+        let disk = shared_log_disk(&[&[newer]]);
+        let config = inline_config().confirmed(RecoveryMode::Quarantine);
+        let refusal = open(&disk, config).expect_err("the log is refused");
+        assert!(refusal.to_string().contains("written by a newer version"), "{refusal}");
     }
 }

@@ -110,7 +110,7 @@ fn stale_entry_in_run_fails_joint_checksum() {
         let (mut written, earlier) = (encoded(7), encoded(8));
         let second_at = operation::HEADER_BYTES + record::HEADER_BYTES + bytes;
         written[second_at..].copy_from_slice(&earlier[second_at..]);
-        let error = operation::decode(&written, SEED).unwrap_err();
+        let error = operation::decode(&written, SEED).unwrap_err().to_string();
         assert!(error.starts_with("entries 1 to 2 have checksum "), "{error}");
         assert_eq!(operation::has_valid_checksums(&written, SEED), None);
     }
@@ -140,6 +140,7 @@ fn decode_indices_verifies_only_headers() {
     operation::encode(&ops[0], &ops[1..], SEED, &mut bytes);
     // The entries are identified even if their bodies are damaged.
     bytes[16 + 72 + 3] ^= 1;
-    assert!(operation::decode(&bytes, SEED).unwrap_err().starts_with("entries 1 to 2 have checksum "));
+    let error = operation::decode(&bytes, SEED).unwrap_err().to_string();
+    assert!(error.starts_with("entries 1 to 2 have checksum "), "{error}");
     assert_eq!(operation::decode_indices(&bytes, SEED), Some((Index(1), Index(2), bytes.len())));
 }

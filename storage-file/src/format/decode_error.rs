@@ -1,0 +1,56 @@
+//! [`DecodeError`]: why the bytes of a batch or of an operation do not decode.
+
+use std::fmt;
+
+use consensus_api::RecordError;
+
+use crate::error::DamageKind;
+
+/// Why the bytes of a batch or of an operation do not decode.
+#[derive(Debug)]
+pub(crate) enum DecodeError {
+    /// The bytes are torn or damaged. The text says what is wrong with them.
+    Invalid(String),
+    /// The operation has a kind that this version does not know.
+    UnknownKind(u8),
+    /// The record of an entry does not decode.
+    Record(RecordError),
+}
+
+impl DecodeError {
+    /// Returns what this error means for a log, if the bytes were acknowledged.
+    pub(crate) const fn damage_kind(&self) -> DamageKind {
+        match self {
+            // The checksum of the operation covers these fields, and is verified first. So a newer
+            // version has written them.
+            Self::UnknownKind(_) | Self::Record(RecordError::Kind { .. } | RecordError::Reserved) => {
+                DamageKind::Undecodable
+            }
+            Self::Invalid(_) | Self::Record(_) => DamageKind::Lost,
+        }
+    }
+}
+
+impl From<String> for DecodeError {
+    fn from(fault: String) -> Self {
+        Self::Invalid(fault)
+    }
+}
+
+impl From<&str> for DecodeError {
+    fn from(fault: &str) -> Self {
+        Self::Invalid(fault.to_owned())
+    }
+}
+
+impl fmt::Display for DecodeError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Invalid(fault) => f.write_str(fault),
+            Self::UnknownKind(kind) => {
+                write!(f, "unknown kind of operation {kind}: it was written by a newer version")
+            }
+            Self::Record(error) => error.fmt(f),
+        }
+    }
+}
