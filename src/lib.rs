@@ -171,6 +171,8 @@ pub mod engine;
 pub mod guide;
 pub mod health;
 pub mod host;
+#[doc(hidden)]
+pub mod internal;
 pub mod local;
 pub mod machine;
 #[cfg(all(feature = "__engine", feature = "file"))]

@@ -9,10 +9,8 @@ use serde_json::{Map, Value};
 
 use testkit::recording::{Event, Kind, Recording};
 
+use crate::legacy::Message;
 use crate::timestamp;
-
-/// The message with which a node logs a lost connection to a peer.
-const UNREACHABLE: &str = "unreachable";
 
 /// Maximum size of a line, in bytes. Longer lines are skipped, because a file that is not a log may have no line endings.
 const LINE_BYTES_MAX: usize = 1 << 20;
@@ -25,7 +23,8 @@ const ROLES: [&str; 5] = ["leader", "follower", "candidate", "learner", "peer"];
 /// Each log must be in the format of `--log-format json`, which is that of `tracing_subscriber::fmt().json()`. Other lines are skipped. The clocks of machines differ, so nearly
 /// simultaneous events of 2 nodes may be in the wrong order.
 pub(crate) fn recording_of<R: BufRead>(logs: impl IntoIterator<Item = R>) -> io::Result<(Recording, u64)> {
-    let (mut events, mut skipped) = (Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut skipped = 0;
     for mut log in logs {
         let mut line = Vec::new();
         while log.by_ref().take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut line)? > 0 {
@@ -33,15 +32,17 @@ pub(crate) fn recording_of<R: BufRead>(logs: impl IntoIterator<Item = R>) -> io:
                 log.skip_until(b'\n')?;
                 line.clear();
             }
-            match event(&line) {
-                Some(event) => events.push(event),
+            match parse(&line) {
+                Some(entry) => entries.push(entry),
                 None => skipped += 1,
             }
             line.clear();
         }
     }
+    entries.sort_by_key(|entry| entry.event.at);
+    let stops = missing_stops(&entries);
+    let mut events: Vec<Event> = entries.into_iter().map(|entry| entry.event).chain(stops).collect();
     events.sort_by_key(|event| event.at);
-    add_missing_stops(&mut events);
     let (mut recording, began) = (Recording::default(), events.first().map_or(0, |event| event.at));
     recording.set_beginning(began);
     for mut event in events {
@@ -51,21 +52,27 @@ pub(crate) fn recording_of<R: BufRead>(logs: impl IntoIterator<Item = R>) -> io:
     Ok((recording, skipped))
 }
 
+/// A parsed log line.
+struct LogEntry {
+    event: Event,
+    message: Message,
+}
+
 /// The most recent loss of the connection to a node, as logged by a peer.
 struct Disconnect {
     at: u64,
     has_reconnected: bool,
 }
 
-/// Adds a stop event for each node that starts again without having logged a stop, as after SIGKILL. The event has the time at which a peer
+/// Returns a stop event for each node that starts again without having logged a stop, as after SIGKILL. The event has the time at which a peer
 /// lost its connection to the node.
-fn add_missing_stops(events: &mut Vec<Event>) {
+fn missing_stops(entries: &[LogEntry]) -> Vec<Event> {
     let (mut last_kind, mut stops) = (BTreeMap::new(), Vec::new());
     let mut disconnects = BTreeMap::<u64, Disconnect>::new();
-    for event in &*events {
+    for LogEntry { event, message } in entries {
         if let (Kind::Link, Some(peer)) = (event.kind, event.peer) {
             // After a restart, a peer may reconnect before the node logs its start. So a lost connection is remembered until the next loss.
-            if event.text.starts_with(UNREACHABLE) {
+            if *message == Message::Unreachable {
                 if disconnects.get(&peer).is_none_or(|disconnect| disconnect.has_reconnected) {
                     disconnects.insert(peer, Disconnect { at: event.at, has_reconnected: false });
                 }
@@ -83,34 +90,34 @@ fn add_missing_stops(events: &mut Vec<Event>) {
         }
         last_kind.insert(node, event.kind);
     }
-    events.extend(stops);
-    events.sort_by_key(|event| event.at);
+    stops
 }
 
-/// Parses a log line into an event, whose time is in microseconds since the Unix epoch.
-fn event(line: &[u8]) -> Option<Event> {
+/// Parses a log line. The time of its event is in microseconds since the Unix epoch.
+fn parse(line: &[u8]) -> Option<LogEntry> {
     let line: Value = serde_json::from_slice(line).ok()?;
     let at = timestamp::micros(line["timestamp"].as_str()?)?;
     // With `flatten_event`, the fields are at the top level.
     let fields = line["fields"].as_object().or(line.as_object())?;
-    let message = fields.get("message").and_then(Value::as_str).unwrap_or_default();
+    let text = fields.get("message").and_then(Value::as_str).unwrap_or_default();
+    let message = Message::from_text(text);
     let role = fields.get("role").and_then(Value::as_str);
     let role = ROLES.into_iter().find(|known| Some(*known) == role);
     let kind = match message {
         _ if fields.contains_key("starts") => Kind::Start,
         _ if role.is_some() => Kind::Role,
-        "connected" | "reconnected" | UNREACHABLE => Kind::Link,
-        _ if message.starts_with("the node stops") => Kind::Stop,
-        _ => Kind::Note,
+        Message::Connected | Message::Unreachable => Kind::Link,
+        Message::Stops => Kind::Stop,
+        Message::Other => Kind::Note,
     };
-    let mut event = Event::new(at, kind).saying(event_text(&line, fields, message));
+    let mut event = Event::new(at, kind).saying(event_text(&line, fields, text));
     event.node = number(fields.get("node")).or_else(|| node_of_span(&line));
     event.peer = number(fields.get("peer"));
     event.term = fields.get("generation").and_then(Value::as_str).map(str::to_owned);
     event.role = role;
     // For a log line, `last` holds the commit index.
     event.last = number(fields.get("commit"));
-    Some(event)
+    Some(LogEntry { event, message })
 }
 
 /// Returns the node ID from the line's `node` span.

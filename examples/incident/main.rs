@@ -3,6 +3,7 @@
 //! `cargo run --example incident -- --html incident.html node-1.log node-2.log node-3.log` writes an HTML page with the leaders, the lost
 //! connections and the stopped nodes. The nodes must log in JSON: see docs/monitoring.md.
 
+mod legacy;
 mod log_lines;
 mod timestamp;
 

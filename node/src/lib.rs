@@ -54,6 +54,9 @@ mod driver;
 mod fixtures;
 mod handle;
 mod host;
+#[doc(hidden)]
+pub mod internal;
+mod legacy;
 mod local_network;
 mod lock;
 pub mod low_level;

@@ -9,6 +9,6 @@ pub use replica::{
     PointInTime, Replica, ReplicaSetup, Reply, Tickets, describe,
 };
 
-// For the simulator of `quorate-testkit`.
+// For the simulator of released versions of `quorate-testkit`.
 #[doc(hidden)]
 pub use replica::NEEDS_DISK_STATE;

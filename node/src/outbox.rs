@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use consensus_api::{ClusterId, ConnectionState, Error, Index, Role, StateMachine};
 use futures::future::{Either, select};
+use replica::internal::log_field;
 use replica::{ReadLevel, Status};
 use serde::{Deserialize, Serialize};
 
@@ -182,7 +183,7 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
             }
             if let Err(cause) = result {
                 tracing::warn!(
-                    node = self.id().0,
+                    node = log_field(self.id()),
                     ?cause,
                     "the outbox cannot be delivered; retrying in {backoff:?}"
                 );

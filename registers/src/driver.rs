@@ -69,7 +69,13 @@ pub(crate) struct Driver<L, T> {
     status: Arc<DriverStatus>,
 }
 
-const ALL_HANDLES_DROPPED: &str = "every handle to it was dropped"; // a clean shutdown
+/// Why the driver stops.
+enum Stop {
+    /// Every handle was dropped, which is a clean shutdown.
+    Abandoned,
+    /// A component has failed or panicked with this message.
+    Failed(String),
+}
 
 /// Maximum number of requests, and of transport events, received per loop iteration.
 const BATCH_MAX: usize = 256;
@@ -114,21 +120,27 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
 
     /// Runs until every handle is dropped, or a component fails or panics. Requests in progress then fail with [`RegisterError::Stopped`].
     pub(crate) async fn run(mut self) {
-        let cause = poll_fn(|cx| {
+        let stop = poll_fn(|cx| {
             let polled = caught(|| self.poll(cx));
-            polled.unwrap_or_else(|message| Poll::Ready(format!("a part of it panicked: {message}")))
+            polled.unwrap_or_else(|message| {
+                Poll::Ready(Stop::Failed(format!("a part of it panicked: {message}")))
+            })
         })
         .await;
-        if cause != ALL_HANDLES_DROPPED {
-            tracing::error!(node = self.node.0, "the node has stopped: {cause}");
-        }
+        let cause = match stop {
+            Stop::Abandoned => "every handle to it was dropped".to_owned(),
+            Stop::Failed(cause) => {
+                tracing::error!(node = self.node.0, "the node has stopped: {cause}");
+                cause
+            }
+        };
         let _ = self.status.stopped.set(cause.into()); // this is the only writer
         // Closing a log waits for its last sync, which must not block the runtime.
         drop(tokio::task::spawn_blocking(move || drop(self.log)));
     }
 
     /// Runs the event loop. Returns `Ready` with the cause once the node stops.
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<String> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Stop> {
         for _ in 0..ITERATIONS_MAX {
             let progressed = match self
                 .receive_inputs(cx)
@@ -151,7 +163,7 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
     }
 
     /// Feeds all pending inputs to the state machine, and returns true if there were any. An error stops the node.
-    fn receive_inputs(&mut self, cx: &mut Context<'_>) -> Result<bool, String> {
+    fn receive_inputs(&mut self, cx: &mut Context<'_>) -> Result<bool, Stop> {
         let (now, mut progressed) = (self.clock.now(), false);
         self.update_disk_space();
         // Backpressure: while the log is behind, requests and frames wait in their bounded queues.
@@ -159,7 +171,7 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
         for _ in 0..limit.min(REQUESTS_MAX.saturating_sub(self.waiting.len())) {
             match self.requests.poll_recv(cx) {
                 Poll::Ready(Some(call)) => self.on_request(now, call),
-                Poll::Ready(None) => return Err(ALL_HANDLES_DROPPED.to_owned()),
+                Poll::Ready(None) => return Err(Stop::Abandoned),
                 Poll::Pending => break,
             }
             progressed = true;
@@ -221,7 +233,7 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
         }
     }
 
-    fn execute_effects(&mut self) -> Result<(), String> {
+    fn execute_effects(&mut self) -> Result<(), Stop> {
         if let Some((seq, batch)) = self.effects.take_batch() {
             self.writes.queue(seq, batch);
         }
@@ -281,8 +293,8 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
     }
 }
 
-fn write_error(error: StorageError) -> String {
-    format!("the log could not be written: {error}")
+fn write_error(error: StorageError) -> Stop {
+    Stop::Failed(format!("the log could not be written: {error}"))
 }
 
 /// Returns true if this message may make the receiver write a journal entry.

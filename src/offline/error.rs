@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use consensus_api::internal::{Explain, Explanation};
 use consensus_api::{StartError, StorageError};
 use node::BackupError;
 
@@ -47,13 +48,19 @@ impl From<StorageError> for OfflineError {
     }
 }
 
+impl Explain for OfflineError {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::Backup(error) => error.explain(),
+            Self::Log(error) => error.explain(),
+            Self::Directory { path, problem } => Explanation::new(format!("{} {problem}", path.display())),
+        }
+    }
+}
+
 impl fmt::Display for OfflineError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Backup(error) => error.fmt(f),
-            Self::Log(error) => error.fmt(f),
-            Self::Directory { path, problem } => write!(f, "{} {problem}", path.display()),
-        }
+        fmt::Display::fmt(&self.explain(), f)
     }
 }
 

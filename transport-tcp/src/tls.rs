@@ -140,7 +140,7 @@ impl Tls {
 
     /// Returns the DNS name that a node's certificate must contain.
     pub fn name_of(cluster: &ClusterName, node: NodeId) -> String {
-        format!("node-{node}.{cluster}.quorate")
+        format!("node-{}.{cluster}.quorate", node.0)
     }
 
     /// Checks that the certificate names this node, and records the name for later reloads.

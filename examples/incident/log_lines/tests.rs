@@ -122,7 +122,7 @@ fn corrupted_logs_every_line_is_drawn_or_skipped() {
             let line = *random.pick(&[LEADER, LOST, FLAT, STARTS]).unwrap();
             let log = &mut logs[random.below(2) as usize];
             if random.one_in(3) {
-                intact.push(event(line.as_bytes()).unwrap().text);
+                intact.push(parse(line.as_bytes()).unwrap().event.text);
                 log.extend(line.bytes());
             } else {
                 log.extend(damaged(line, &mut random));

@@ -3,6 +3,7 @@
 
 use consensus_api::NodeId;
 use consensus_api::health::ProblemKind;
+use node::internal::CauseWithRemedy;
 use node::{Health, sentence};
 
 /// The beginning of every command.
@@ -68,8 +69,10 @@ fn lacks_majority(health: &Health) -> bool {
     2 * voters.clone().filter(|voter| voter.report().is_none()).count() >= voters.count()
 }
 
-/// Returns the cause of `problem`. If the cause includes the remedy, the remedy follows the last semicolon.
+/// Returns the cause of `problem`, without the remedy that the cause may include.
 fn cause_of(problem: &node::Problem) -> String {
-    let parts = problem.cause.rsplit_once("; ").filter(|_| problem.remedy.is_empty());
-    parts.map_or_else(|| problem.cause.clone(), |(cause, _)| sentence(cause))
+    match CauseWithRemedy::from_text(&problem.cause) {
+        Some(parts) if problem.remedy.is_empty() => sentence(parts.cause),
+        _ => problem.cause.clone(),
+    }
 }

@@ -12,6 +12,8 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes, TryGetError};
 use consensus_api::{ClusterId, Entry, EntryKind, Error, Failure, NodeId};
 
+use crate::legacy::texts::Incompatibility;
+
 /// The level of quorate's own replicated behaviour in this build. A change of that behaviour must raise the level, and must depend on the
 /// agreed version ([`Applier::cluster_version`](crate::Applier::cluster_version)).
 const CORE: u32 = CLUSTER_IDS;
@@ -67,11 +69,7 @@ impl ClusterVersion {
         }
         let (machine, core) = (agreed.machine, agreed.core);
         Err(Failure(if self.machine < machine {
-            format!(
-                "all members have agreed on version {machine} of the state machine, as {what} says, and this node runs version \
-                 {}; start it with version {machine} or a later one",
-                self.machine
-            )
+            Incompatibility::OldStateMachine { agreed: machine, source: what, own: self.machine }.to_text()
         } else {
             format!(
                 "all members have agreed, as {what} says, on level {core} of quorate, and this node's build has level {}; start it with \

@@ -27,6 +27,10 @@ mod control_entry;
 #[cfg(test)]
 mod fixtures;
 mod health;
+#[doc(hidden)]
+pub mod internal;
+mod legacy;
+mod log_field;
 mod message;
 mod origin;
 mod panics;
@@ -61,7 +65,6 @@ pub use compat::{CompactionPolicy, Options, Start};
 #[doc(hidden)]
 pub use {
     applier::AnyApplier,
-    applier::NEEDS_DISK_STATE,
     applier::catch_panic,
     applier::comparison::{Marker, OnView},
     applier::disk::REPLACE_NODE,
@@ -70,6 +73,7 @@ pub use {
     config::FRAME_OVERHEAD_BYTES,
     control_entry::{Announcement, NOOP_SESSION, PendingTimer, TIMER_SESSION},
     health::text::{approximate, byte_size, sentence},
+    legacy::texts::{NEEDS_DISK_STATE, RUNTIME_GONE, SHUT_DOWN},
     message::admin_request::without_stores,
     origin::SharedOrigin,
     origin::hard_state::{StoredOrigin, outline_of_engine},
@@ -83,7 +87,6 @@ pub use {
     replica::warnings::Warnings,
     reply::{AnyReply, AnyResponse, ReplySink, UNIQUE_SESSION},
     snapshot_header::SnapshotHeader,
-    status::{RUNTIME_GONE, SHUT_DOWN},
 };
 
 // These traits repeat method names of `StateMachine` and `Database`, so a glob import of the root must not bring them into scope.

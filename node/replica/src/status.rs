@@ -8,6 +8,8 @@ use consensus_api::{
     PeerRefusalKind, Role, StoreId,
 };
 
+use crate::legacy::texts::{CauseWithRemedy, SnapshotFailure};
+
 /// The recent state of a node, as `Node::status` returns it. The indexes lag by at most 5 ms.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Status {
@@ -47,15 +49,6 @@ pub struct Status {
     pub stopped: Option<Arc<str>>,
 }
 
-/// The stop cause of a graceful shutdown.
-pub const SHUT_DOWN: &str = "it was shut down";
-/// The stop cause of a node whose task was dropped before it could report a cause.
-pub const RUNTIME_GONE: &str = "its runtime is gone";
-
-/// Prefix of the warning about a failed snapshot. The warning stays until a snapshot succeeds.
-pub(crate) const SNAPSHOT_FAILED: &str =
-    "a snapshot could not be taken, so the log keeps growing until one succeeds: ";
-
 /// The evidence that a node was removed from its cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Removal {
@@ -70,14 +63,14 @@ pub struct Removal {
 impl fmt::Display for Removal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { at, told_by } = self;
-        match told_by {
-            None => write!(f, "this node was removed from the cluster by entry {at}")?,
-            Some(by) => write!(
-                f,
+        let cause = match told_by {
+            None => format!("this node was removed from the cluster by entry {at}"),
+            Some(by) => format!(
                 "this node was removed from the cluster: node {by}, which has reached entry {at}, does not know it"
-            )?,
-        }
-        f.write_str("; shut it down, or add it again on a member")
+            ),
+        };
+        let remedy = "shut it down, or add it again on a member";
+        f.write_str(&CauseWithRemedy { cause: &cause, remedy }.to_text())
     }
 }
 
@@ -96,18 +89,22 @@ impl fmt::Display for StoreRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { node, known, found } = self;
         if *known == StoreId::default() {
-            return write!(
-                f,
-                "node {node} is not a member of the cluster, so messages from its disk (store {found}) are refused; add it as a learner (if it \
-                was to be an initial member, the others were started with another list of them)"
+            let cause = format!(
+                "node {node} is not a member of the cluster, so messages from its disk (store {found}) are refused"
             );
+            let remedy = "add it as a learner (if it was to be an initial member, the others were started with \
+                          another list of them)";
+            return f.write_str(&CauseWithRemedy { cause: &cause, remedy }.to_text());
         }
-        write!(
-            f,
-            "node {node} is known by another disk (store {known}) than the one it runs on (store {found}), which was \
-            wiped or is a copy, so its messages are refused; bring the old disk back, or remove node {node} and add it again (in quarantine it \
-            is readmitted automatically)"
-        )
+        let cause = format!(
+            "node {node} is known by another disk (store {known}) than the one it runs on (store {found}), \
+             which was wiped or is a copy, so its messages are refused"
+        );
+        let remedy = format!(
+            "bring the old disk back, or remove node {node} and add it again (in quarantine it is readmitted \
+             automatically)"
+        );
+        f.write_str(&CauseWithRemedy { cause: &cause, remedy: &remedy }.to_text())
     }
 }
 
@@ -115,7 +112,8 @@ impl Status {
     /// Returns the cause of the last snapshot failure, or `None` once a snapshot has succeeded. Until then the node does not compact its
     /// log.
     pub fn snapshot_failure(&self) -> Option<&str> {
-        self.notes.iter().find_map(|note| note.strip_prefix(SNAPSHOT_FAILED))
+        let failure = self.notes.iter().find_map(|note| SnapshotFailure::from_text(note))?;
+        Some(failure.cause)
     }
 
     /// Explains why this node has no leader, with the remedy. Call it after an [`Error::NoLeader`](consensus_api::Error::NoLeader). Returns

@@ -11,6 +11,7 @@ use std::fmt;
 use std::io;
 use std::sync::Arc;
 
+use consensus_api::internal::{Explain, Explanation};
 use consensus_api::{ClusterName, Index, LogTime, Membership, NodeId, StartError, StorageError};
 use replica::ClusterVersion;
 use thiserror::Error;
@@ -117,15 +118,12 @@ impl fmt::Display for Utc {
 
 /// The reason why a backup cannot be read or restored.
 #[derive(Clone, Error)]
+#[error("{}", self.explain())]
 #[non_exhaustive]
 pub enum BackupError {
     /// The file is not a backup, or its first bytes are damaged.
-    #[error("this is not a backup, or its header is damaged")]
     NotABackup,
     /// The backup has a newer format.
-    #[error(
-        "the backup has format version {found}, and this program reads up to {supported}; use a newer one"
-    )]
     Version {
         /// The backup's format version.
         found: u32,
@@ -133,13 +131,11 @@ pub enum BackupError {
         supported: u32,
     },
     /// The backup is truncated.
-    #[error("the backup is cut off after {bytes} bytes; use a complete copy")]
     CutOff {
         /// The number of bytes that are present.
         bytes: u64,
     },
     /// The backup is corrupt, or mixes parts of different backups.
-    #[error("the backup is damaged between byte {from} and byte {to}; use another copy")]
     Damaged {
         /// The offset of the first byte that may be affected.
         from: u64,
@@ -147,13 +143,11 @@ pub enum BackupError {
         to: u64,
     },
     /// Extra bytes follow the backup.
-    #[error("the backup ends at byte {end}, and something else follows; use another copy")]
     Surplus {
         /// The length of the backup in bytes.
         end: u64,
     },
     /// The backup belongs to another cluster, or to a service with other commands.
-    #[error("the backup is of {what} {found}, not of {expected}; {remedy}")]
     Foreign {
         /// The thing that differs: `cluster` or `service`.
         what: &'static str,
@@ -165,7 +159,6 @@ pub enum BackupError {
         remedy: &'static str,
     },
     /// The state machine cannot restore the state.
-    #[error("{expected} cannot begin with the state that {found} had: {cause}")]
     State {
         /// The type of the state machine that wrote the backup.
         found: String,
@@ -175,7 +168,6 @@ pub enum BackupError {
         cause: String,
     },
     /// Reading the backup failed.
-    #[error("the backup cannot be read after {bytes} bytes: {source}")]
     Io {
         /// The number of bytes that were read.
         bytes: u64,
@@ -185,6 +177,39 @@ pub enum BackupError {
     /// The new cluster's name or members are invalid, or its log cannot be written.
     #[error(transparent)]
     Start(#[from] StartError),
+}
+
+impl Explain for BackupError {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::NotABackup => Explanation::new("this is not a backup, or its header is damaged"),
+            Self::Version { found, supported } => Explanation::new(format!(
+                "the backup has format version {found}, and this program reads up to {supported}"
+            ))
+            .with_remedy("use a newer one"),
+            Self::CutOff { bytes } => Explanation::new(format!("the backup is cut off after {bytes} bytes"))
+                .with_remedy("use a complete copy"),
+            Self::Damaged { from, to } => {
+                Explanation::new(format!("the backup is damaged between byte {from} and byte {to}"))
+                    .with_remedy("use another copy")
+            }
+            Self::Surplus { end } => {
+                Explanation::new(format!("the backup ends at byte {end}, and something else follows"))
+                    .with_remedy("use another copy")
+            }
+            Self::Foreign { what, found, expected, remedy } => {
+                Explanation::new(format!("the backup is of {what} {found}, not of {expected}"))
+                    .with_remedy(remedy)
+            }
+            Self::State { found, expected, cause } => {
+                Explanation::new(format!("{expected} cannot begin with the state that {found} had: {cause}"))
+            }
+            Self::Io { bytes, source } => {
+                Explanation::new(format!("the backup cannot be read after {bytes} bytes: {source}"))
+            }
+            Self::Start(error) => error.explain(),
+        }
+    }
 }
 
 impl From<StorageError> for BackupError {

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use consensus_api::{Engine, EngineStatus, Generation, Index, NodeId, PeerConnection, Role, Time, Transport};
-use replica::{RUNTIME_GONE, Replica, SHUT_DOWN, Status, Upgrade};
+use replica::internal::{StopCause, log_field};
+use replica::{RUNTIME_GONE, Replica, Status, Upgrade};
 use tokio::sync::watch;
 
 use crate::handle::shared_status::{SharedStatus, StatusDetails};
@@ -237,11 +238,12 @@ fn stopped_status(status: Status, cause: &str) -> Status {
 }
 
 fn log_end(node: NodeId, cause: &str) {
-    match cause {
-        SHUT_DOWN => {}
+    let node = log_field(node);
+    match StopCause::from_text(cause) {
+        StopCause::ShutDown => {}
         // This is normal for a process that exits without a shutdown.
-        RUNTIME_GONE => tracing::info!(node = node.0, "the node stops: {cause}"),
-        cause => tracing::error!(node = node.0, "the node stops: {cause}"),
+        StopCause::RuntimeGone => tracing::info!(node, "the node stops: {cause}"),
+        StopCause::Failure(_) => tracing::error!(node, "the node stops: {cause}"),
     }
 }
 
@@ -282,8 +284,9 @@ fn log_role<E: Engine, P, R>(replica: &Replica<E, P, R>, now: Time, published: O
         };
     }
     let engine_status = replica.standing();
-    let (node, generation, commit) =
-        (replica.identity().node.0, engine_status.generation, engine_status.commit.0);
+    let node = log_field(replica.identity().node);
+    let generation = engine_status.generation;
+    let commit = engine_status.commit.0;
     let (role, starts) = (engine_status.role.as_str(), published.is_none().then_some(true));
     let led = published.filter(|published| {
         published.engine_status.role == Role::Leader && engine_status.role != Role::Leader

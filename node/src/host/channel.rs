@@ -19,11 +19,12 @@ impl<D, E> Host<D, E> {
     /// [`StartError::Group`] if the number is 0 or is in use on this host, or if the host has stopped.
     pub fn channel(&self, number: impl Into<GroupId>) -> Result<HostChannel, StartError> {
         let group = number.into();
-        let registration = match group {
-            GroupId::ZERO => Err("cannot be a channel; choose another number".to_owned()),
-            _ => GroupRegistration::new(&self.inner.state.shared, group, Mailbox::default()),
-        };
-        registration.map(HostChannel).map_err(|problem| StartError::Group { group, problem })
+        if group == GroupId::ZERO {
+            let problem = "cannot be a channel; choose another number".to_owned();
+            return Err(StartError::Group { group, problem });
+        }
+        let registration = GroupRegistration::new(&self.inner.state.shared, group, Mailbox::default());
+        registration.map(HostChannel).map_err(|error| error.to_start_error(group))
     }
 }
 

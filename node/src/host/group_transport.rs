@@ -10,6 +10,7 @@ use consensus_api::{
     Frame, GroupId, Identity, Lane, NodeId, PeerConnection, SendError, StoreId, Transport, TransportError,
     TransportEvent,
 };
+use replica::internal::StopCause;
 
 use crate::host::bundle::OVERHEAD_BYTES;
 use crate::host::link::GROUPS_MAX;
@@ -34,22 +35,33 @@ pub(crate) struct GroupRegistration {
     pub(crate) transport: GroupTransport,
 }
 
+/// Why a host does not accept a further group or channel.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum RegistrationError {
+    /// The host has stopped.
+    HostStopped(StopCause),
+    /// The host has as many groups as it can have.
+    TooManyGroups,
+    /// Another replica or channel of the host has the group's number.
+    InUse,
+}
+
 impl GroupRegistration {
-    /// Registers `mailbox` for `group`. The error message continues a sentence that begins with the group.
-    pub(crate) fn new(shared: &Arc<HostShared>, group: GroupId, mailbox: Mailbox) -> Result<Self, String> {
+    /// Registers `mailbox` for `group`.
+    pub(crate) fn new(
+        shared: &Arc<HostShared>,
+        group: GroupId,
+        mailbox: Mailbox,
+    ) -> Result<Self, RegistrationError> {
         let mut mailboxes = lock(&shared.mailboxes);
         if let Some(cause) = shared.stopped.get() {
-            return Err(format!("cannot start, because its host has stopped: {cause}"));
+            return Err(RegistrationError::HostStopped(cause.clone()));
         }
         if mailboxes.len() >= GROUPS_MAX {
-            return Err(format!(
-                "would be one more than the {GROUPS_MAX} groups that a host can have; start it on another host"
-            ));
+            return Err(RegistrationError::TooManyGroups);
         }
         let Entry::Vacant(vacant) = mailboxes.entry(group) else {
-            return Err(
-                "is in use on this host; await its `shutdown` first, or choose another number".to_owned()
-            );
+            return Err(RegistrationError::InUse);
         };
         let mailbox = vacant.insert(Arc::new(mailbox)).clone();
         Ok(Self { transport: GroupTransport { shared: shared.clone(), mailbox, group, is_detached: false } })

@@ -7,7 +7,8 @@ use std::task::{Context, Poll};
 use crate::host::shared::HostShared;
 use crate::host::storage::AnyStorage;
 use crate::lock::lock;
-use replica::{RUNTIME_GONE, SHUT_DOWN, Warnings};
+use replica::Warnings;
+use replica::internal::StopCause;
 
 /// The storage, the warnings and the shutdown state of a host.
 pub(crate) struct HostState {
@@ -51,18 +52,18 @@ impl HostState {
         if is_used {
             return Poll::Pending;
         }
-        self.stop(SHUT_DOWN);
+        self.stop(StopCause::ShutDown);
         Poll::Ready(())
     }
 
     /// Marks the host as stopped. No group can start afterwards, and the host's task stops the running groups.
-    pub(crate) fn stop(&self, cause: &str) {
+    pub(crate) fn stop(&self, cause: StopCause) {
         // Hold the lock, so that a group which starts concurrently is either rejected or stopped.
         let mailboxes = lock(&self.shared.mailboxes);
-        let is_first = self.shared.stopped.set(cause.into()).is_ok();
+        let is_first = self.shared.stopped.set(cause.clone()).is_ok();
         drop(mailboxes);
-        if is_first && cause != SHUT_DOWN && cause != RUNTIME_GONE {
-            tracing::error!("the host stops: {cause}");
+        if is_first && let StopCause::Failure(message) = cause {
+            tracing::error!("the host stops: {message}");
         }
         self.shared.wake_task();
     }

@@ -15,7 +15,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use consensus_api::mutation::mutated;
 use consensus_api::{Engine, Generation, GroupId, Membership, PeerConnection, Role, Time};
-use replica::{Activity, Replica, SHUT_DOWN};
+use replica::internal::StopCause;
+use replica::{Activity, Replica};
 
 use crate::host::group_transport::GroupRegistration;
 use crate::host::hosted_group::records::LeaderPosition;
@@ -137,10 +138,11 @@ impl HostedGroup {
         if std::mem::replace(&mut self.budget_divisor, awake as u32) != awake as u32 {
             replica.limit_memory(settings.cache_bytes_max / awake, settings.apply_bytes_max / awake);
         }
-        if let Some(failure) =
-            stopped.get().filter(|cause| notices.has(Notices::STOP) && ***cause != *SHUT_DOWN)
+        if notices.has(Notices::STOP)
+            && let Some(cause) = stopped.get()
+            && *cause != StopCause::ShutDown
         {
-            replica.stop(failure.to_string());
+            replica.stop(cause.as_text().to_owned());
         }
         notices.has(Notices::STOP)
     }

@@ -26,7 +26,8 @@ use consensus_api::{
     Prng, StartError, StorageError, StoreId,
 };
 use futures::future::{Either, select};
-use replica::{NodeConfig, RUNTIME_GONE, SHUT_DOWN};
+use replica::NodeConfig;
+use replica::internal::StopCause;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -133,7 +134,7 @@ impl<D, E> Host<D, E> {
     #[doc(hidden)]
     pub fn has_entries(&self, group: GroupId) -> Result<bool, StartError> {
         let _registration = GroupRegistration::new(self.shared(), group, Mailbox::default())
-            .map_err(|problem| StartError::Group { group, problem })?;
+            .map_err(|error| error.to_start_error(group))?;
         let mut log = lock(&self.inner.state.storage).as_mut().ok_or(StorageError::Poisoned)?.log(group)?;
         let identity = Identity { store: StoreId::default(), ..self.inner.identity.clone() };
         Ok(log.attach(&identity)?.outline.last() > Index::ZERO)
@@ -148,7 +149,7 @@ impl<D, E> Host<D, E> {
             resting: counts.quiescent.load(Relaxed),
             connections: self.shared().with_transport(|transport| transport.peers()).unwrap_or_default(),
             notes: self.inner.state.warnings(),
-            stopped: stopped.get().cloned(),
+            stopped: stopped.get().map(|cause| cause.as_text().into()),
         }
     }
 
@@ -197,8 +198,8 @@ impl<D, E> Host<D, E> {
                     mailbox.wake();
                     departure.await;
                 }
-                (Err(problem), _) => {
-                    return Err(Error::Refused { reason: format!("group {group} {problem}") });
+                (Err(error), _) => {
+                    return Err(Error::Refused { reason: error.to_start_error(group).to_string() });
                 }
             }
         };
@@ -213,7 +214,7 @@ impl<D, E> Host<D, E> {
     /// Shuts down all groups like [`Node::shutdown`](crate::Node::shutdown), and closes the transport and the storage. Afterwards the data
     /// directory can be opened again.
     pub async fn shutdown(&self) {
-        self.inner.state.stop(SHUT_DOWN);
+        self.inner.state.stop(StopCause::ShutDown);
         self.ended().await;
     }
 
@@ -235,7 +236,8 @@ impl<D, E> Host<D, E> {
     }
 
     fn stopped(&self) -> Error {
-        Error::Stopped { cause: self.shared().stopped.get().cloned().unwrap_or_else(|| RUNTIME_GONE.into()) }
+        let cause = self.shared().stopped.get().unwrap_or(&StopCause::RuntimeGone);
+        Error::Stopped { cause: cause.as_text().into() }
     }
 }
 

@@ -9,6 +9,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use consensus_api::{Clock, Frame, GroupId, Lane, NodeId, Prng, SendError, Time, Timing, Transport};
+use replica::internal::StopCause;
 use tokio::sync::Notify;
 
 use crate::handle::host_budget::HostBudget;
@@ -30,7 +31,7 @@ pub(crate) struct HostShared {
     /// The number under which the storage keeps the log of group 0.
     pub(crate) group_zero_log: AtomicU32,
     /// The cause of the host's failure or shutdown. Once it is set, no group can start.
-    pub(crate) stopped: OnceLock<Arc<str>>,
+    pub(crate) stopped: OnceLock<StopCause>,
     /// Notified when a group's mailbox is removed.
     pub(crate) departures: Notify,
     pub(crate) mailboxes: Mutex<Mailboxes>,

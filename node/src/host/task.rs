@@ -10,7 +10,8 @@ use std::time::Duration;
 use consensus_api::mutation::mutated;
 use consensus_api::{Frame, GroupId, NodeId, Time, TransportEvent};
 use futures::FutureExt;
-use replica::{RUNTIME_GONE, panic_message};
+use replica::internal::StopCause;
+use replica::panic_message;
 use tokio::sync::{oneshot, watch};
 
 use crate::host::bundle::{self, Item, Items};
@@ -60,10 +61,11 @@ impl Task {
         let waker = after_round(poll_fn(|cx| Poll::Ready(cx.waker().clone())).await);
         let polls = poll_fn(|_| self.poll(&mut Context::from_waker(&waker)));
         if let Err(panic) = AssertUnwindSafe(polls).catch_unwind().await {
-            state.stop(&format!(
+            let message = format!(
                 "a part of its host panicked (storage, transport or clock): {}",
                 panic_message(&*panic)
-            ));
+            );
+            state.stop(StopCause::Failure(message.into()));
             self.stop_all();
             poll_fn(|_| state.poll_end(&Context::from_waker(&waker))).await;
         }
@@ -306,7 +308,7 @@ impl Task {
         let (state, mut overdue) = (self.state.clone(), Vec::new());
         let result = lock(&state.storage).as_mut().map(|storage| storage.poll_work(cx, &mut overdue));
         if let Some(Err(error)) = result.filter(|_| state.shared.stopped.get().is_none()) {
-            state.stop(&format!("the log could not be written: {error}"));
+            state.stop(StopCause::Failure(format!("the log could not be written: {error}").into()));
             self.stop_all();
         }
         if !overdue.is_empty() {
@@ -340,7 +342,7 @@ impl Drop for Task {
     /// Closes the storage even if the runtime was dropped. A remaining handle must not keep the data directory locked.
     fn drop(&mut self) {
         let shared = &self.state.shared;
-        self.state.stop(RUNTIME_GONE);
+        self.state.stop(StopCause::RuntimeGone);
         shared.scheduler.close();
         let parts = (lock(&shared.transport).take(), lock(&self.state.storage).take());
         drop(parts);

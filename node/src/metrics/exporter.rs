@@ -56,7 +56,7 @@ impl Exporter {
     pub(super) fn new(identity: &Identity, group: Option<GroupId>) -> Self {
         let mut labels = vec![
             Label::new("cluster", identity.cluster.to_string()),
-            Label::new("node", identity.node.to_string()),
+            Label::new("node", identity.node.0.to_string()),
         ];
         labels.extend(group.map(|group| Label::new("group", group.to_string())));
         describe_histogram!(WRITE_SECONDS.name, Unit::Seconds, WRITE_SECONDS.help);

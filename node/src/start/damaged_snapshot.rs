@@ -3,6 +3,7 @@
 //! The log is not changed, so no vote and no entry is lost. The snapshot is verified before it is restored, because a restore that fails
 //! halfway would leave the state machine in a state that never existed.
 
+use consensus_api::internal::Explain;
 use consensus_api::{
     Engine, Failure, Index, LogStorage, Membership, NodeId, Recovered, SNAPSHOT_CHUNK_BYTES_MAX,
     SnapshotMark, SnapshotStorage, StartError, StorageError,
@@ -40,12 +41,8 @@ impl DamagedSnapshot {
         let Some(index) = storage.needed_repair().damaged_snapshot else { return Ok(read.map(|()| None)?) };
         let cause = match read {
             Ok(()) => format!("it continues a snapshot of entry {index}, which is missing"),
-            // The storage's own remedy follows the semicolon.
-            Err(StorageError::Corrupt { file, offset, problem }) => {
-                let problem = problem.split(';').next().unwrap_or_default().to_owned();
-                StorageError::Corrupt { file, offset, problem }.to_string()
-            }
-            Err(error) => error.to_string(),
+            // The caller names the remedy.
+            Err(error) => error.explain().cause,
         };
         let logged = recovered.outline.snapshot.clone().filter(|mark| mark.index > Index::ZERO);
         Ok(Some(Self { node, index, logged, is_substitute: recovered.is_substitute, cause }))

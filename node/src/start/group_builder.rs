@@ -155,7 +155,7 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
             check_members(node, &members)?;
         }
         let mut registration = GroupRegistration::new(shared, group, Mailbox::for_replica())
-            .map_err(|problem| StartError::Group { group, problem })?;
+            .map_err(|error| error.to_start_error(group))?;
         registration.transport.is_detached = is_detached;
         let log_number = replacement_log.unwrap_or(group);
         let log = lock(&inner.state.storage).as_mut().ok_or(StorageError::Poisoned)?.log(log_number)?;

@@ -10,6 +10,7 @@ use consensus_api::{
     Clock, ClusterName, GroupStorage, Identity, Incarnation, NodeId, Prng, StartError, StoreId, Transport,
 };
 use replica::NodeConfig;
+use replica::internal::log_field;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use tracing::Instrument;
@@ -170,7 +171,7 @@ fn start(
         store: StoreId::default(),
         incarnation: Incarnation(random.roll()),
     };
-    let span = tracing::info_span!(parent: None, "host", id = node.0, cluster = %identity.cluster);
+    let span = tracing::info_span!(parent: None, "host", id = log_field(node), cluster = %identity.cluster);
     let _guard = span.enter();
     let recovered = storage.attach(&identity)?;
     identity.store = recovered.store;

@@ -10,6 +10,7 @@ use consensus_api::{
     Clock, ClusterName, Engine, Identity, Incarnation, LogStorage, LogSummary, Membership, NodeId, Recovered,
     SnapshotStorage, StartError, StoreId, Transport,
 };
+use replica::internal::log_field;
 use replica::{NodeConfig, Replica, ReplicaSetup};
 use tokio::runtime::Handle;
 use tracing::Span;
@@ -162,7 +163,7 @@ pub(super) fn launch<E: Engine>(settings: Settings, parts: ErasedParts) -> Resul
 
 /// Returns the span that names the node in its log lines, including those of the threads and tasks that start in the span.
 fn node_span(identity: &Identity, group: Option<u32>) -> Span {
-    tracing::info_span!(parent: None, "node", id = identity.node.0, cluster = %identity.cluster, group)
+    tracing::info_span!(parent: None, "node", id = log_field(identity.node), cluster = %identity.cluster, group)
 }
 
 /// Recovers or creates the log. `by_default` says that the program named no engine.

@@ -193,7 +193,7 @@ impl WorkerPort {
             }
         };
         let name =
-            if let Threads::Own(node) = self.threads { format!("apply-{node}") } else { String::new() };
+            if let Threads::Own(node) = self.threads { format!("apply-{}", node.0) } else { String::new() };
         if let Err(error) = thread::Builder::new().name(name).spawn(run) {
             return Err((error, worker));
         }

@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use consensus_api::{Engine, GroupId, GroupStorage, StartError};
+use node::internal::RegistrationError;
 use node::{Host, HostConfig, Node, NodeConfig, Status};
 use tokio::sync::watch;
 
@@ -91,7 +92,7 @@ impl<E: Engine> Service<E> {
         match if placement.joins { builder.join() } else { builder }.start() {
             Ok(replica) => drop(self.replicas.lock().insert(group, replica)),
             // The previous replica has not stopped yet. The cluster retries at its next poll.
-            Err(StartError::Group { problem, .. }) if problem.starts_with("is in use") => {}
+            Err(error) if RegistrationError::from_start_error(&error) == Some(RegistrationError::InUse) => {}
             Err(error) => return Err(error),
         }
         Ok(())

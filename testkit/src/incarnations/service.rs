@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, GroupStorage, StartError};
+use consensus_api::{Engine, GroupStorage};
+use node::internal::{Incompatibility, RegistrationError};
 use node::{Host, Node, NodeConfig};
 
 use super::Property;
@@ -93,7 +94,7 @@ impl<E: Engine> Service<E> {
         *self.slot.lock() = None;
         if placement.members.is_empty()
             && !placement.initial_values.is_empty()
-            && cause.contains("was given a state")
+            && Incompatibility::find_in(&cause) == Some(Incompatibility::UnexpectedInitialState)
         {
             let mut world = self.world.lock();
             world.findings.count("given states refused");
@@ -120,7 +121,7 @@ impl<E: Engine> Service<E> {
         match started {
             Ok(node) => *self.slot.lock() = Some(Replica { node, incarnation }),
             // The previous replica has not ended yet.
-            Err(StartError::Group { problem, .. }) if problem.starts_with("is in use") => {}
+            Err(error) if RegistrationError::from_start_error(&error) == Some(RegistrationError::InUse) => {}
             Err(error) => self.exit_on_failure(&format!("cannot start its replica: {error}")),
         }
     }

@@ -6,6 +6,7 @@ use std::fmt::{self, Debug, Display};
 
 use bytes::Bytes;
 use consensus_api::{ApplyContext, ChangePosition, LogTime, NodeId, StateMachine};
+use node::internal::Incompatibility;
 
 use crate::encodings::is_same_payload;
 use crate::hosts::Findings;
@@ -100,7 +101,10 @@ impl History {
 
     /// Records that `replica` has stopped or cannot start. That is a violation, unless its earlier program has received a database.
     pub(super) fn record_stop(&mut self, replica: Replica, cause: impl Display) {
-        if replica.runs_earlier_program && cause.to_string().contains(node::low_level::NEEDS_DISK_STATE) {
+        let cause = cause.to_string();
+        if replica.runs_earlier_program
+            && Incompatibility::find_in(&cause) == Some(Incompatibility::NeedsDiskState)
+        {
             self.outdated.extend(replica.node);
             self.count("databases sent to a program in memory");
         } else {

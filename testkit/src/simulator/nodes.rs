@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use consensus_api::{Engine, EngineStatus, Failure, Index, NodeId, Op, Role, StorageError, Time};
+use node::internal::Incompatibility;
 use node::{Action, ApplyWork, Chunk, ChunkRead, ChunkWrite, LoadPurpose, Outputs, Reply};
 
 use super::run::Checked;
@@ -204,7 +205,7 @@ impl<E: Engine> Simulation<E> {
     /// Handles a failure of the state machine. The failure is a violation, unless the cluster agreed on a later version while the node was not a
     /// member. In that case the node is upgraded and restarted.
     fn machine_failed(&mut self, at: usize, property: &'static str, what: String) -> Checked {
-        if !what.starts_with("all members have agreed on version") {
+        if !matches!(Incompatibility::find_in(&what), Some(Incompatibility::OldStateMachine { .. })) {
             return Err(Violation { property, what });
         }
         self.members[at].end();

@@ -42,6 +42,7 @@ pub use crate::applier::typed::Applier;
 use crate::applier::verification::Verifier;
 use crate::cluster_version::ClusterVersion;
 use crate::control_entry::{Announcement, LABELS_SESSION, TIMER_SESSION};
+use crate::legacy::texts::{Incompatibility, is_blocking_panic};
 use crate::origin::initial_state::Digesting;
 use crate::origin::{Origin, SharedOrigin};
 use crate::panics::caught;
@@ -439,7 +440,7 @@ impl AnyApplier {
             return self.restore_database(mark, &header, sessions, from);
         }
         if header.is_on_disk {
-            return Err(Failure(NEEDS_DISK_STATE.to_owned()));
+            return Err(Failure(Incompatibility::NeedsDiskState.to_text()));
         }
         if !self.is_persisted(mark.index) {
             let machine = &mut self.machine;
@@ -503,15 +504,10 @@ impl Extension {
     }
 }
 
-/// The failure of a state machine in memory that receives the snapshot of a state on disk.
-pub const NEEDS_DISK_STATE: &str =
-    "the snapshot holds a database; start this member with the program that implements `DiskStateMachine`";
 const NO_SESSIONS: &str = "this state machine persists its own state, which cannot include the cached responses of sessions; implement `DiskStateMachine`";
 const ACKNOWLEDGED: &str =
     "the client has acknowledged this command already, and no longer waits for its response";
 
-/// Part of tokio's panic message for code that blocks on a runtime thread.
-const TOKIO_BLOCKING_PANIC: &str = "from within a runtime";
 const NEEDS_THREAD: &str =
     "; a state machine that waits needs a thread: set the node's option `apply_on` to `ApplyOn::Thread`";
 
@@ -521,7 +517,7 @@ pub fn catch_panic<T>(work: impl FnOnce() -> Result<T, Failure>) -> Result<T, Fa
 }
 
 fn panic_failure(message: &str) -> Failure {
-    let remedy = if message.contains(TOKIO_BLOCKING_PANIC) { NEEDS_THREAD } else { "" };
+    let remedy = if is_blocking_panic(message) { NEEDS_THREAD } else { "" };
     Failure(format!("the state machine panicked: {message}{remedy}"))
 }
 

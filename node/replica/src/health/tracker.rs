@@ -6,6 +6,7 @@ use consensus_api::{LogTime, NodeId};
 
 use crate::health::Problem;
 use crate::health::problem::ProblemKey;
+use crate::log_field::log_field;
 
 /// The problems of the previous health check.
 #[derive(Default, Debug)]
@@ -31,7 +32,7 @@ impl ProblemTracker {
             let is_current = problems.iter().any(|problem| problem.key() == *key);
             if !is_current {
                 tracing::info!(
-                    node = node.0,
+                    node = log_field(node),
                     kind = logged.kind.name(),
                     "resolved: {}",
                     single_line(&logged.cause)
@@ -43,7 +44,7 @@ impl ProblemTracker {
             let before = self.logged.insert(problem.key(), problem.clone());
             if before.is_none_or(|before| before.severity != problem.severity) {
                 let text = single_line(&problem.to_string());
-                tracing::warn!(node = node.0, kind = problem.kind.name(), "{text}");
+                tracing::warn!(node = log_field(node), kind = problem.kind.name(), "{text}");
             }
         }
     }

@@ -199,7 +199,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                     "the disk of node {node} was rolled back: this node has seen a later state of that disk"
                 );
                 let condition = Condition::warning(ProblemKind::StoreRefused, cause, rollback_remedy(*node));
-                findings.conditions.push(condition.subject(node.to_string()));
+                findings.conditions.push(condition.subject(node.0.to_string()));
             }
         }
     }

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use consensus_api::{NodeId, Time};
 
-use crate::status::SNAPSHOT_FAILED;
+use crate::legacy::texts::SnapshotFailure;
+use crate::log_field::log_field;
 
 /// Maximum number of warnings that are kept.
 const WARNINGS_MAX: usize = 32;
@@ -20,8 +21,8 @@ const LOG_WINDOW: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub struct Warnings {
     texts: Vec<String>,
-    /// The time of the last occurrence of each text.
-    times: Vec<Time>,
+    /// The last occurrence of each text, at the same position.
+    occurrences: Vec<Occurrence>,
     /// The lines that were logged within the window, with their times.
     lines: Vec<(Time, String)>,
     /// Number of changes to the warnings so far.
@@ -32,6 +33,14 @@ pub struct Warnings {
     pub now: Time,
 }
 
+/// The last occurrence of a kept warning.
+#[derive(Debug)]
+struct Occurrence {
+    at: Time,
+    /// Whether the warning reports a failed snapshot. No other warning evicts that warning.
+    is_snapshot_failure: bool,
+}
+
 impl Warnings {
     /// Returns the kept warnings, with the newest last.
     pub fn texts(&self) -> &[String] {
@@ -40,29 +49,38 @@ impl Warnings {
 
     /// Returns the kept warnings with the times of their last occurrences.
     pub(crate) fn with_times(&self) -> impl Iterator<Item = (Time, &str)> {
-        self.times.iter().copied().zip(self.texts.iter().map(String::as_str))
+        let times = self.occurrences.iter().map(|occurrence| occurrence.at);
+        times.zip(self.texts.iter().map(String::as_str))
     }
 
     fn remove(&mut self, position: usize) {
         self.texts.remove(position);
-        self.times.remove(position);
+        self.occurrences.remove(position);
     }
 
-    /// Removes the warning about a failed snapshot. No other warning evicts it.
+    /// Warns of a failed snapshot. The warning stays until it is cleared.
+    pub(crate) fn warn_of_snapshot_failure(&mut self, node: NodeId, cause: &str) {
+        self.warn(node, &SnapshotFailure { cause }.to_text());
+        if let Some(newest) = self.occurrences.last_mut() {
+            newest.is_snapshot_failure = true;
+        }
+    }
+
+    /// Removes the warning about a failed snapshot.
     pub(crate) fn clear_snapshot_failure(&mut self) {
-        while let Some(position) = self.texts.iter().position(|text| text.starts_with(SNAPSHOT_FAILED)) {
+        while let Some(position) = self.occurrences.iter().position(|it| it.is_snapshot_failure) {
             self.remove(position);
             self.count += 1;
         }
     }
 
     /// Keeps a warning, and logs it unless the rate limit suppresses it.
-    pub fn warn(&mut self, NodeId(node): NodeId, warning: &str) {
+    pub fn warn(&mut self, node: NodeId, warning: &str) {
         // A warning may quote a name from a user or a peer, which must not start a new log line.
         let line = || warning.replace(char::is_control, " ");
         match self.keep(warning) {
-            Some(0) => tracing::warn!(node, "{}", line()),
-            Some(withheld) => tracing::warn!(node, withheld, "{}", line()),
+            Some(0) => tracing::warn!(node = log_field(node), "{}", line()),
+            Some(withheld) => tracing::warn!(node = log_field(node), withheld, "{}", line()),
             None => {}
         }
     }
@@ -76,7 +94,7 @@ impl Warnings {
             self.remove(old);
         }
         self.texts.push(warning.to_owned());
-        self.times.push(self.now);
+        self.occurrences.push(Occurrence { at: self.now, is_snapshot_failure: false });
         let now = self.now;
         self.lines.retain(|(at, _)| now < *at + LOG_WINDOW);
         let is_new = self.lines.iter().all(|(_, line)| line != warning);
@@ -99,7 +117,7 @@ impl Warnings {
         let kinds: Vec<String> = self.texts.iter().map(|text| kind_of(text)).collect();
         let similar = |at: usize| kinds.iter().filter(|kind| **kind == kinds[at]).count();
         // `max_by_key` returns the last maximum, so iterate from the newest to the oldest.
-        let displaceable = (0..kinds.len()).rev().filter(|at| !self.texts[*at].starts_with(SNAPSHOT_FAILED));
+        let displaceable = (0..kinds.len()).rev().filter(|at| !self.occurrences[*at].is_snapshot_failure);
         displaceable.max_by_key(|at| similar(*at)).unwrap_or_default()
     }
 }
@@ -108,11 +126,11 @@ impl Warnings {
 fn kind_of(warning: &str) -> String {
     let (mut kind, mut is_of_node) = (String::with_capacity(warning.len()), false);
     for letter in warning.chars() {
-        if !letter.is_ascii_digit() {
+        if is_of_node && letter.is_ascii_hexdigit() {
+            kind.push(letter);
+        } else if !letter.is_ascii_digit() {
             kind.push(letter);
             is_of_node = kind.ends_with("node ");
-        } else if is_of_node {
-            kind.push(letter);
         }
     }
     kind
@@ -138,9 +156,16 @@ mod tests {
     #[test]
     fn snapshot_failure_outlasts_other_warnings() {
         let mut warnings = Warnings::default();
-        warnings.keep(SNAPSHOT_FAILED);
+        warnings.warn_of_snapshot_failure(NodeId(1), "no space");
         (0..100).for_each(|node| _ = warnings.keep(&format!("node {node} was refused")));
-        assert_eq!(warnings.texts()[0], SNAPSHOT_FAILED);
+        assert!(warnings.texts()[0].ends_with("no space"));
+        warnings.clear_snapshot_failure();
+        assert!(warnings.texts().iter().all(|text| text.ends_with("was refused")));
+    }
+
+    #[test]
+    fn warnings_about_hexadecimal_node_ids_differ_in_kind() {
+        assert_ne!(kind_of("node a1 was refused"), kind_of("node a2 was refused"));
     }
 
     #[test]

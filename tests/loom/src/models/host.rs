@@ -10,7 +10,8 @@ use consensus_api::{
     Clock, Frame, GroupId, Identity, Lane, LogTime, NodeId, Prng, SendError, Time, Timer, Transport,
     TransportError, TransportEvent,
 };
-use replica::{NodeConfig, SHUT_DOWN};
+use replica::NodeConfig;
+use replica::internal::StopCause;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 
@@ -117,7 +118,7 @@ fn start(scheduler: Arc<Scheduler>) -> (Arc<HostState>, mpsc::Receiver<Item>) {
 /// Stops the host. Loom explores only 1 schedule of the shutdown, which has a model of its own.
 fn finish(host: &HostState) {
     loom::skip_branch();
-    host.stop(SHUT_DOWN);
+    host.stop(StopCause::ShutDown);
 }
 
 fn frame(text: &'static str) -> Frame {
@@ -183,7 +184,7 @@ fn host_frame_sent_in_round_reaches_transport() {
 fn host_group_started_during_stop_is_rejected_or_stopped() {
     let (host, _) = start(Scheduler::new(1));
     let stopped = host.clone();
-    thread::spawn(move || stopped.stop(SHUT_DOWN));
+    thread::spawn(move || stopped.stop(StopCause::ShutDown));
     if let Ok(registration) = GroupRegistration::new(&host.shared, GroupId(1), Mailbox::for_replica()) {
         wait_for_notices(&registration.transport.mailbox, &host.shared.counts, vec![Notices::STOP]);
         assert!(host.shared.with_transport(|_| ()).is_some(), "the host has ended before its group");

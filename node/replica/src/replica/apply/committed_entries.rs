@@ -10,7 +10,6 @@ use crate::cluster_version::ClusterVersion;
 use crate::replica::apply::Apply;
 use crate::replica::apply::retention::NO_INDEX;
 use crate::replica::{ApplyWork, Load, LoadPurpose, Replica};
-use crate::status::SNAPSHOT_FAILED;
 
 /// The place of the applied entries from a given index on.
 #[derive(Debug)]
@@ -177,7 +176,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 }
             }
             Err(cause) => {
-                self.cx.warn(format!("{SNAPSHOT_FAILED}{cause}"));
+                self.cx.warnings.now = now;
+                self.cx.warnings.warn_of_snapshot_failure(self.cx.identity.node, &cause);
                 let error = Error::Refused { reason: format!("a snapshot could not be taken: {cause}") };
                 self.apply.fail_snapshot_waiters(&error, &mut self.cx);
             }

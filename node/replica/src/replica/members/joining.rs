@@ -3,6 +3,7 @@
 use consensus_api::{ClusterId, Engine, Event, Index, Lineage, Membership, NodeId, StoreId};
 
 use crate::cluster_version::ClusterVersion;
+use crate::log_field::log_field;
 use crate::message::hello::Hello;
 use crate::message::peer_message::StoreVerdict;
 use crate::message::state_checksum::StateChecksum;
@@ -135,7 +136,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if self.cx.is_hosted {
             self.engine.hasten_election(self.cx.now, false);
         }
-        let (node, cluster_id) = (self.cx.identity.node.0, self.cluster_id().map(tracing::field::display));
+        let node = log_field(self.cx.identity.node);
+        let cluster_id = self.cluster_id().map(tracing::field::display);
         if members.voters().is_empty() {
             tracing::info!(node, cluster_id, "joins a cluster that is bootstrapped already");
         } else {

@@ -10,6 +10,7 @@
 use consensus_api::mutation::mutated;
 use consensus_api::{Index, LogSummary, Membership, NodeId, SnapshotMark};
 
+use crate::legacy::texts::Incompatibility;
 use crate::message::peer_message::PeerMessage;
 use crate::message::state_checksum::StateChecksum;
 use crate::origin::initial_state::InitialState;
@@ -68,14 +69,12 @@ impl StateBeforeLog {
         if is_same {
             return Ok(());
         }
-        Err(if initial == InitialState::BLANK {
-            "this node was given a state, and its cluster began with an empty state; start it with an empty state machine, and \
-             restore a backup by bootstrapping a new cluster with it"
-        } else {
-            "this node was given another state than its cluster began with, and the cluster has no snapshot that could \
-             replace it; start it with the state that the initial members were given"
+        if initial == InitialState::BLANK {
+            return Err(Incompatibility::UnexpectedInitialState.to_text());
         }
-        .to_owned())
+        Err("this node was given another state than its cluster began with, and the cluster has no snapshot \
+             that could replace it; start it with the state that the initial members were given"
+            .to_owned())
     }
 
     /// Sends the checksum that version 0.1.1 compares, unless all members are known to run a later version.

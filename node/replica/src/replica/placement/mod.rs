@@ -21,6 +21,7 @@ use std::time::Duration;
 use consensus_api::{Engine, Entry, Generation, Index, NodeId, Time, WriteSeq};
 
 use crate::config::{LeaderPlacement, NodeConfig};
+use crate::log_field::log_field;
 use crate::message::peer_message::{ClockMessage, PeerMessage};
 use crate::message::placement::{PlacementMessage, Rank, Report};
 use crate::placement_status::{LeaderMove, MoveReason, PlacementStatus};
@@ -196,7 +197,7 @@ impl Placement {
 
 /// Logs an event of placement. Groups log at debug level, because thousands of them may move at once.
 fn log(cx: &Context, message: std::fmt::Arguments<'_>) {
-    let node = cx.identity.node.0;
+    let node = log_field(cx.identity.node);
     if cx.is_hosted { tracing::debug!(node, "{message}") } else { tracing::info!(node, "{message}") }
 }
 

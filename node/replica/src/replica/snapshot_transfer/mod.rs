@@ -12,6 +12,7 @@ use consensus_api::{Index, NodeId, StoreId, WriteSeq};
 use self::delegation::Delegations;
 use self::fetch::Fetch;
 use self::sending::{Ended, Transfers};
+use crate::log_field::log_field;
 use crate::message::peer_message::{PeerMessage, TransferProgress};
 use crate::replica::context::Context;
 use crate::replica::outputs::{Action, Chunk, ChunkRead, ChunkWrite};
@@ -97,8 +98,8 @@ impl SnapshotTransfers {
 
     /// Asks the follower `by` to send a snapshot that reaches at least index `least` to `to`.
     pub(crate) fn delegate(&mut self, to: NodeId, by: NodeId, least: Index, cx: &mut Context) {
-        let node = cx.identity.node.0;
-        tracing::debug!(node, to = to.0, by = by.0, "a follower is to send a snapshot");
+        let node = log_field(cx.identity.node);
+        tracing::debug!(node, to = log_field(to), by = log_field(by), "a follower is to send a snapshot");
         self.delegations.insert(cx.now, to, by, least);
         cx.send(by, PeerMessage::SnapshotDelegated { to, least });
     }
@@ -132,8 +133,8 @@ impl SnapshotTransfers {
 
     /// Sends the snapshot from this node, because the follower has failed to.
     fn send_instead(&mut self, to: NodeId, cx: &mut Context) {
-        let node = cx.identity.node.0;
-        tracing::debug!(node, to = to.0, "no follower sends the snapshot, so the leader does");
+        let node = log_field(cx.identity.node);
+        tracing::debug!(node, to = log_field(to), "no follower sends the snapshot, so the leader does");
         self.send(to, cx);
     }
 

@@ -9,6 +9,7 @@
 use consensus_api::quorum::majority;
 use consensus_api::{Engine, Generation, Membership, NodeId, ProposalId, Refusal, Time};
 
+use crate::legacy::texts::ForcibleRefusal;
 use crate::message::admin_request::{AdminOutcome, AdminRequest};
 use crate::message::peer_message::{ClockMessage, PeerMessage};
 use crate::replica::context::Context;
@@ -173,9 +174,10 @@ fn refusal(unreachable: &[NodeId], voters: &[NodeId]) -> String {
     let unreachable_ids = names(unreachable);
     let (node, does, pronoun) =
         if unreachable.len() == 1 { ("node", "does", "it") } else { ("nodes", "do", "them") };
-    format!(
+    let problem = format!(
         "{node} {unreachable_ids} {does} not answer, and without {pronoun} the voters that this leaves ({}) have no majority: nothing could \
-         be decided any more; start {node} {unreachable_ids} first, or remove {pronoun} instead; an operator can force it",
+         be decided any more; start {node} {unreachable_ids} first, or remove {pronoun} instead",
         names(voters)
-    )
+    );
+    ForcibleRefusal { problem: &problem }.to_text()
 }

@@ -1,0 +1,3 @@
+//! Items for the other crates of quorate. They may change in any release.
+
+pub use node::internal::ForcibleRefusal;
