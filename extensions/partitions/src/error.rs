@@ -1,45 +1,62 @@
 //! [`Error`]: the errors of requests, and whether a request may have taken effect.
 
 use consensus_api::PayloadError;
+use consensus_api::internal::{Explain, Explanation};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 /// A request failed, or its outcome is unknown.
 #[derive(Clone, PartialEq, Eq, Debug, Error, Serialize, Deserialize)]
+#[error("{}", self.explain())]
 #[non_exhaustive]
 pub enum Error {
     /// The keys belong to several partitions, or to both sides of a split in progress; [`map`](crate::Partitions::map) already reflects this.
     /// **The request had no effect.**
-    #[error("the keys are no longer in the same partition, group them again; it did not happen")]
     Apart,
     /// The request cannot be served now. Where retries can help, it was retried until its timeout. **The request had no effect.**
-    #[error("{reason}; it did not happen, try again")]
     Unavailable {
         /// The last failure.
         reason: String,
     },
     /// The request is invalid. **It had no effect.**
-    #[error("{reason}; it did not happen")]
     Refused {
         /// The cause and the remedy.
         reason: String,
     },
     /// **The command may have taken effect, or may still take effect,** at most once. A read cannot rule that out. Retry only an
     /// idempotent command.
-    #[error("the outcome is unknown: {reason}; it may have happened")]
     OutcomeUnknown {
         /// The reason why the outcome is unknown.
         reason: String,
     },
     /// A change is recorded in the map, but did not complete before the caller's timeout. **The change continues.**
-    #[error("{reason}; the change continues, check its progress in the map")]
     Unfinished {
         /// The incomplete change.
         reason: String,
     },
     /// The partitions of this host were shut down, or its replica of the map has stopped. **The request had no effect.**
-    #[error("the partitions of this host have stopped; it did not happen, ask another host")]
     Stopped,
+}
+
+impl Explain for Error {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::Apart => Explanation::new("the keys are no longer in the same partition, group them again")
+                .with_no_effect(),
+            Self::Unavailable { reason } => {
+                Explanation::new(reason).with_no_effect().with_remedy("try again")
+            }
+            Self::Refused { reason } => Explanation::new(reason).with_no_effect(),
+            Self::OutcomeUnknown { reason } => Explanation::new(format!("the outcome is unknown: {reason}"))
+                .with_outcome("it may have happened"),
+            Self::Unfinished { reason } => Explanation::new(reason)
+                .with_outcome("the change continues")
+                .with_remedy("check its progress in the map"),
+            Self::Stopped => Explanation::new("the partitions of this host have stopped")
+                .with_no_effect()
+                .with_remedy("ask another host"),
+        }
+    }
 }
 
 impl Error {

@@ -176,7 +176,7 @@ impl RestoreTarget for TableRestore<'_> {
         let load = self.table.bulk_load(id);
         retry(|| load.begin(timestamp)).await.map_err(refusal)?;
         let is_finished = retry(|| self.table.coordinator().is_load_finished(id)).await;
-        Ok(if is_finished.map_err(Error::incomplete)? { Restored::Earlier } else { Restored::Now })
+        Ok(if is_finished.map_err(Error::after_failed_step)? { Restored::Earlier } else { Restored::Now })
     }
 
     async fn load(&self, mut records: Records<'_, impl AsyncRead + AsyncSeek + Unpin>) -> Result<u64, Error> {
@@ -193,7 +193,7 @@ impl RestoreTarget for TableRestore<'_> {
                 record => is_last = record.is_none(),
             }
             if bytes >= BATCH_BYTES || is_last {
-                retry(|| load.write(batch.clone())).await.map_err(Error::failed)?;
+                retry(|| load.write(batch.clone())).await.map_err(Error::after_failed_step)?;
                 (batch, bytes) = (Vec::new(), 0);
             }
         }
@@ -202,7 +202,11 @@ impl RestoreTarget for TableRestore<'_> {
 
     /// Makes a single attempt. After a failed attempt, this caller no longer knows that the partitions have all its entries.
     async fn serve(&self, keys: u64) -> Result<(), Error> {
-        self.table.coordinator().finish_load_with(self.summary.id(), keys).await.map_err(Error::failed)
+        self.table
+            .coordinator()
+            .finish_load_with(self.summary.id(), keys)
+            .await
+            .map_err(Error::after_failed_step)
     }
 }
 
@@ -210,7 +214,7 @@ impl RestoreTarget for TableRestore<'_> {
 fn refusal(error: crate::Error) -> Error {
     match error {
         crate::Error::Refused { reason } => Error::failed(reason),
-        error => Error::incomplete(error),
+        error => Error::after_failed_step(error),
     }
 }
 

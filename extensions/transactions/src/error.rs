@@ -3,8 +3,10 @@
 use std::fmt;
 
 use consensus_api::NodeId;
+use consensus_api::internal::{Explain, Explanation};
 use thiserror::Error;
 
+use crate::legacy::RouteRefusal;
 use crate::name::TransactionName;
 use crate::protocol::{HOLDS_MAX, Refusal};
 use crate::time::{ClockAhead, HybridTime};
@@ -17,34 +19,28 @@ pub(crate) const NO_MAP: &str = "the map of partitions is not known yet";
 /// An error describes only the call that returns it. [`Table::outcome`](crate::Table::outcome) returns the outcome of an earlier call
 /// under the same name.
 #[derive(Clone, PartialEq, Eq, Error)]
+#[error("{}", self.explain())]
 #[non_exhaustive]
 pub enum Error {
     /// The transaction conflicted with other transactions until its timeout.
-    #[error("other transactions kept changing or locking its keys; it did not happen, try again")]
     Conflict,
     /// A partition did not respond in time.
-    #[error("a partition is unavailable ({reason}); it did not happen, try again")]
     Unavailable {
         /// The last failure.
         reason: String,
     },
     /// **The transaction may have committed, or may still commit.** On any host, pass its name to [`Table::outcome`](crate::Table::outcome),
     /// or to [`Table::transact_as`](crate::Table::transact_as) to run it unless it has committed.
-    #[error("the outcome of transaction {name} is unknown; it may have happened, ask again by that name")]
     OutcomeUnknown {
         /// The name of the transaction.
         name: TransactionName,
     },
     /// Nothing has committed under this name, and nothing will: its outcome was requested, or its closure failed.
-    #[error("transaction {name} was withdrawn; it did not happen, run it under a new name")]
     Withdrawn {
         /// The name of the transaction.
         name: TransactionName,
     },
     /// The name has expired: its partition keeps no outcomes of that age. An earlier call under the name may have committed.
-    #[error(
-        "transaction {name} is too old for its outcome to be known; read the keys, or raise outcome_retention"
-    )]
     Forgotten {
         /// The name of the transaction.
         name: TransactionName,
@@ -52,15 +48,10 @@ pub enum Error {
     /// This host's wall clock, the transaction name or the read timestamp is ahead of a partition's time by more than
     /// [`clock_ahead_max`](crate::TableConfig::clock_ahead_max). With the clock-bound wait, also returned if a partition's time is ahead of
     /// this host's clock by more than that limit.
-    #[error("{0}; it did not happen, correct the clock that issued that time")]
     ClockAhead(ClockAhead),
     /// The table is configured for the [clock-bound wait](crate::TableConfig::clock_bound_wait), and this host's clock has no bound.
-    #[error("this host's clock has no bound; it did not happen, check the time service or use another host")]
     NoClockBound,
     /// The versions at the read timestamp were garbage collected.
-    #[error(
-        "the versions of moment {moment} are gone; read at {oldest} or later, or raise history_retention"
-    )]
     Collected {
         /// The requested timestamp.
         moment: HybridTime,
@@ -68,9 +59,6 @@ pub enum Error {
         oldest: HybridTime,
     },
     /// The transaction exceeds a limit.
-    #[error(
-        "a transaction may have at most {max} {unit}; it did not happen, split it into several transactions"
-    )]
     TooLarge {
         /// The limit.
         max: usize,
@@ -78,7 +66,6 @@ pub enum Error {
         unit: &'static str,
     },
     /// A value cannot be encoded, or cannot be decoded as the requested type.
-    #[error("{what} is not of the type that was expected, or cannot be encoded: {problem}")]
     Encoding {
         /// The affected value: that of a key, or the transaction's result.
         what: String,
@@ -86,28 +73,75 @@ pub enum Error {
         problem: String,
     },
     /// The request is invalid, or the partitions reject it.
-    #[error("{reason}")]
     Refused {
         /// The cause and the remedy.
         reason: String,
     },
     /// The partitions of this host were shut down.
-    #[error("this host has stopped; it did not happen, use another host")]
     Stopped,
     /// The closure did not return before [`request_deadline`](crate::TableConfig::request_deadline), and no earlier run had failed.
-    #[error(
-        "the transaction ran for longer than request_deadline; it did not happen, shorten it or raise request_deadline"
-    )]
     TimedOut,
     /// The transaction would add data to a partition with a replica on a host that has reached
     /// [`host_data_bytes_max`](crate::TableConfig::host_data_bytes_max).
-    #[error(
-        "host {host} has reached host_data_bytes_max; it did not happen, delete data, move replicas off that host, or raise the limit"
-    )]
     Full {
         /// The full host.
         host: NodeId,
     },
+}
+
+impl Explain for Error {
+    fn explain(&self) -> Explanation {
+        let no_effect =
+            |cause: &str, remedy: &str| Explanation::new(cause).with_no_effect().with_remedy(remedy);
+        match self {
+            Self::Conflict => no_effect("other transactions kept changing or locking its keys", "try again"),
+            Self::Unavailable { reason } => {
+                no_effect(&format!("a partition is unavailable ({reason})"), "try again")
+            }
+            Self::OutcomeUnknown { name } => {
+                Explanation::new(format!("the outcome of transaction {name} is unknown"))
+                    .with_outcome("it may have happened")
+                    .with_remedy("ask again by that name")
+            }
+            Self::Withdrawn { name } => {
+                no_effect(&format!("transaction {name} was withdrawn"), "run it under a new name")
+            }
+            Self::Forgotten { name } => {
+                Explanation::new(format!("transaction {name} is too old for its outcome to be known"))
+                    .with_remedy("read the keys, or raise outcome_retention")
+            }
+            Self::ClockAhead(ahead) => {
+                no_effect(&ahead.to_string(), "correct the clock that issued that time")
+            }
+            Self::NoClockBound => {
+                no_effect("this host's clock has no bound", "check the time service or use another host")
+            }
+            Self::Collected { moment, oldest } => {
+                Explanation::new(format!("the versions of moment {moment} are gone"))
+                    .with_remedy(format!("read at {oldest} or later, or raise history_retention"))
+            }
+            Self::TooLarge { max, unit } => no_effect(
+                &format!("a transaction may have at most {max} {unit}"),
+                "split it into several transactions",
+            ),
+            Self::Encoding { what, problem } => Explanation::new(format!(
+                "{what} is not of the type that was expected, or cannot be encoded: {problem}"
+            )),
+            Self::Refused { reason } => match RouteRefusal::from_text(reason) {
+                Some(refusal) => Explanation::new(refusal.reason).with_no_effect(),
+                None => Explanation::new(reason),
+            },
+            Self::Stopped => no_effect("this host has stopped", "use another host"),
+            Self::TimedOut => no_effect(
+                "the transaction ran for longer than request_deadline",
+                "shorten it or raise request_deadline",
+            ),
+            Self::Full { host } => no_effect(
+                &format!("host {host} has reached host_data_bytes_max"),
+                "delete data, move replicas off that host, or raise the limit",
+            ),
+        }
+    }
 }
 
 impl Error {
@@ -180,7 +214,7 @@ impl Error {
         use quorate_partitions::Error as Cause;
         match error {
             Cause::Stopped => Self::Stopped,
-            Cause::Refused { .. } => Self::Refused { reason: error.to_string() },
+            Cause::Refused { reason } => Self::Refused { reason: RouteRefusal { reason: &reason }.to_text() },
             Cause::Unavailable { reason } | Cause::OutcomeUnknown { reason } => Self::Unavailable { reason },
             _ => Self::unavailable("the partition was split"),
         }

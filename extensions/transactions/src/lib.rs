@@ -51,6 +51,7 @@ mod config;
 mod coordinator;
 mod error;
 mod hold;
+mod legacy;
 mod lock_report;
 mod name;
 mod protocol;

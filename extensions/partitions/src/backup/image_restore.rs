@@ -4,6 +4,7 @@
 //! on all data is loaded, and a repetition only opens the remaining partitions.
 
 use consensus_api::Payload;
+use consensus_api::internal::{Explain, Explanation};
 use tokio::io::{AsyncRead, AsyncSeek};
 
 use crate::admin::PartitionsAdmin;
@@ -16,6 +17,33 @@ use crate::span::Span;
 
 /// A step that changes the fence of a partition. Its result is true if this restore has opened the partition.
 type FenceStep = fn(Span) -> ImportStep;
+
+/// The outcome of a restore that was refused before it had loaded anything.
+const NOTHING_RESTORED: &str = "nothing was restored";
+
+/// The error of a step that prepares or aborts a restore.
+enum StepError {
+    /// The step has changed no fence. The outcome holds only if the earlier fences are removed.
+    Refused(Explanation),
+    /// The step may have changed a fence.
+    Interrupted(crate::Error),
+}
+
+/// Converts the error of a request that changes no fence.
+impl From<crate::Error> for StepError {
+    fn from(error: crate::Error) -> Self {
+        Self::Refused(error.explain())
+    }
+}
+
+impl From<StepError> for Error {
+    fn from(error: StepError) -> Self {
+        match error {
+            StepError::Refused(refusal) => Self::failed(refusal),
+            StepError::Interrupted(error) => Self::after_failed_step(error),
+        }
+    }
+}
 
 /// A verified backup of plain partitions, and the cluster onto which it is restored.
 pub(super) struct ImageRestore<'a> {
@@ -33,18 +61,28 @@ impl<'a> ImageRestore<'a> {
     }
 
     pub(super) async fn abort(&self) -> Result<(), Error> {
-        if self.fence_first(&self.admin.spans().await?, ImportStep::Abort).await.map_err(Error::incomplete)? {
-            return Err(Error::failed(
+        Ok(self.unfence().await?)
+    }
+
+    /// Drops the restored data, and lets the partitions serve again.
+    async fn unfence(&self) -> Result<(), StepError> {
+        let spans = self.admin.spans().await?;
+        if self.fence_first(&spans, ImportStep::Abort).await.map_err(StepError::Interrupted)? {
+            return Err(StepError::Refused(Explanation::new(
                 "all data of this backup is restored, and clients may have used it; repeat the restore to open any remaining partitions",
-            ));
+            )));
         }
-        self.fence_all(ImportStep::Abort).await.map_err(Error::incomplete)
+        self.fence_all(ImportStep::Abort).await.map_err(StepError::Interrupted)
     }
 
     /// Lets the partitions serve again after a step of the preparation has been refused.
-    async fn undo(&self, error: Error) -> Error {
-        let is_undone = !error.may_have_happened() && self.abort().await.is_ok();
-        if is_undone { error } else { Error::incomplete(error) }
+    async fn undo(&self, error: StepError) -> Error {
+        if let StepError::Refused(refusal) = &error
+            && self.unfence().await.is_err()
+        {
+            return Error::incomplete(&refusal.cause);
+        }
+        error.into()
     }
 
     async fn fence_first(&self, spans: &[Span], step: FenceStep) -> Result<bool, crate::Error> {
@@ -69,7 +107,7 @@ impl RestoreTarget for ImageRestore<'_> {
     async fn stop(&self) -> Result<Restored, Error> {
         let spans = self.admin.spans().await?;
         if self.fence_first(&spans, ImportStep::Begin).await.map_err(refusal)? {
-            self.fence_all(ImportStep::Open).await.map_err(Error::incomplete)?;
+            self.fence_all(ImportStep::Open).await.map_err(Error::after_failed_step)?;
             return Ok(Restored::Earlier);
         }
         let fenced = self.fence_all(ImportStep::Begin).await.map_err(refusal);
@@ -82,7 +120,7 @@ impl RestoreTarget for ImageRestore<'_> {
     /// A fenced partition does not split, so the empty partitions serve meanwhile. After a write, the new fences are refused.
     async fn split(&self, split: impl Future<Output = Result<(), crate::Error>>) -> Result<(), Error> {
         let unfenced = async {
-            self.abort().await?;
+            self.unfence().await?;
             split.await?;
             self.fence_all(ImportStep::Begin).await.map_err(refusal)
         };
@@ -96,9 +134,10 @@ impl RestoreTarget for ImageRestore<'_> {
             let Record::Image(image) = record else { return Err(unexpected()) };
             for number in 0..image.chunks {
                 let Some(Record::Chunk(chunk)) = records.next().await? else { return Err(unexpected()) };
-                self.send::<()>(ImportStep::Write { image: image.clone(), number, chunk }).await?;
+                let write = ImportStep::Write { image: image.clone(), number, chunk };
+                self.send::<()>(write).await.map_err(Error::after_failed_step)?;
             }
-            self.send::<()>(ImportStep::Load(image.clone())).await?;
+            self.send::<()>(ImportStep::Load(image.clone())).await.map_err(Error::after_failed_step)?;
             if mutated("restore/opened-before-all-are-loaded") {
                 self.send::<bool>(ImportStep::Open(image.span)).await?;
             }
@@ -107,23 +146,26 @@ impl RestoreTarget for ImageRestore<'_> {
     }
 
     async fn serve(&self, (): ()) -> Result<(), Error> {
-        if !self.fence_first(&self.summary.spans, ImportStep::Open).await? {
+        let opened = self.fence_first(&self.summary.spans, ImportStep::Open).await;
+        if !opened.map_err(Error::after_failed_step)? {
             return Err(Error::failed("another caller has aborted the restore"));
         }
-        Ok(self.fence_all(ImportStep::Open).await?)
+        self.fence_all(ImportStep::Open).await.map_err(Error::after_failed_step)
     }
 }
 
 /// Converts the error of fencing a partition. Only a refusal proves that this call has not fenced the partition.
-fn refusal(error: crate::Error) -> Error {
+fn refusal(error: crate::Error) -> StepError {
     match error {
-        crate::Error::Refused { reason } => Error::failed(format!("{reason}; nothing was restored")),
-        error => Error::incomplete(error),
+        crate::Error::Refused { reason } => {
+            StepError::Refused(Explanation::new(reason).with_outcome(NOTHING_RESTORED))
+        }
+        error => StepError::Interrupted(error),
     }
 }
 
 /// Checks that splits can give the `cluster` exactly the spans of the `backup`.
-fn check_layout(backup: &[Span], cluster: &[Span]) -> Result<(), Error> {
+fn check_layout(backup: &[Span], cluster: &[Span]) -> Result<(), StepError> {
     let problem = match (backup.first(), cluster.first()) {
         (Some(Span::Slot { count, .. }), _) if backup != cluster => {
             format!("the backup has {count} hash partitions; start the new cluster with `by_hash({count})`")
@@ -140,5 +182,19 @@ fn check_layout(backup: &[Span], cluster: &[Span]) -> Result<(), Error> {
             )
         }
     };
-    Err(Error::failed(format!("{problem}; nothing was restored")))
+    Err(StepError::Refused(Explanation::new(problem).with_outcome(NOTHING_RESTORED)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn interrupted_step_reports_only_the_outcome_of_the_restore() {
+        let error = Error::from(refusal(crate::Error::unavailable("no leader")));
+        assert_eq!(
+            error.into_incomplete().to_string(),
+            "the restore is incomplete: no leader. Partitions serve nothing until the restore is repeated or aborted"
+        );
+    }
 }

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use consensus_api::LogTime;
+use consensus_api::internal::{Explain, Explanation};
 #[doc(hidden)]
 pub use node::Utc;
 use node::{BackupError, byte_size};
@@ -91,28 +92,38 @@ impl fmt::Display for Summary {
 
 /// The reason why a backup or a restore has failed.
 #[derive(Clone, Error)]
+#[error("{}", self.explain())]
 #[non_exhaustive]
 pub enum Error {
     /// The backup is damaged, truncated or unreadable. **The cluster is unchanged.**
     #[error(transparent)]
     File(#[from] BackupError),
     /// The output has failed. It holds an incomplete backup, which a restore refuses.
-    #[error("the backup cannot be written: {0}")]
     Write(Arc<io::Error>),
     /// The cluster has refused the call, or is unavailable. **No data has changed.**
-    #[error("{reason}")]
     Failed {
         /// The cause and the remedy.
         reason: String,
     },
     /// A restore has begun, and is incomplete. **Partitions may serve nothing until the restore is repeated or aborted.**
-    #[error(
-        "the restore is incomplete: {reason}. Partitions serve nothing until the restore is repeated or aborted"
-    )]
     Incomplete {
         /// The cause.
         reason: String,
     },
+}
+
+impl Explain for Error {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::File(error) => error.explain(),
+            Self::Write(error) => Explanation::new(format!("the backup cannot be written: {error}")),
+            Self::Failed { reason } => Explanation::new(reason),
+            Self::Incomplete { reason } => Explanation::new(format!(
+                "the restore is incomplete: {reason}. Partitions serve nothing until the restore is repeated \
+                 or aborted"
+            )),
+        }
+    }
 }
 
 impl Error {
@@ -134,12 +145,21 @@ impl Error {
     /// Creates an [`Error::Incomplete`].
     #[doc(hidden)]
     pub fn incomplete(cause: impl fmt::Display) -> Self {
-        let reason = cause.to_string();
-        // Such a suffix describes the effect of a single step, not that of the restore.
-        let ends = ["; it did not happen", "; nothing was restored", ". Partitions serve nothing"]
-            .map(|suffix| reason.find(suffix));
-        Self::Incomplete {
-            reason: reason[..ends.into_iter().flatten().min().unwrap_or(reason.len())].to_owned(),
+        Self::Incomplete { reason: cause.to_string() }
+    }
+
+    /// Creates the [`Error::Incomplete`] for a step of a restore that has failed with `error`. Only
+    /// the cause is kept, because the outcome and the remedy are those of the single step.
+    #[doc(hidden)]
+    pub fn after_failed_step(error: impl Explain) -> Self {
+        Self::incomplete(error.explain().cause)
+    }
+
+    /// Converts an error that has occurred while partitions are stopped.
+    fn into_incomplete(self) -> Self {
+        match self {
+            Self::Incomplete { .. } => self,
+            _ => Self::incomplete(self),
         }
     }
 }

@@ -46,7 +46,7 @@ pub trait RestoreTarget {
 
     /// Runs `split`, and leaves all partitions stopped.
     async fn split(&self, split: impl Future<Output = Result<(), crate::Error>>) -> Result<(), Error> {
-        split.await.map_err(Error::incomplete)
+        split.await.map_err(Error::after_failed_step)
     }
 
     /// Writes all records to the partitions.
@@ -135,13 +135,13 @@ impl PartitionsAdmin {
         if target.stop().await? == Restored::Earlier {
             return Ok(Restored::Earlier);
         }
-        let cuts = missing_cuts(&summary.spans, &self.spans().await.map_err(Error::incomplete)?);
+        let cuts = missing_cuts(&summary.spans, &self.spans().await.map_err(Error::after_failed_step)?);
         if !cuts.is_empty() {
             target.split(self.split_at(&cuts)).await?;
         }
-        self.spread().await.map_err(Error::incomplete)?;
-        let loaded = target.load(records).await.map_err(Error::incomplete)?;
-        target.serve(loaded).await.map_err(Error::incomplete)?;
+        self.spread().await.map_err(Error::after_failed_step)?;
+        let loaded = target.load(records).await.map_err(Error::into_incomplete)?;
+        target.serve(loaded).await.map_err(Error::into_incomplete)?;
         Ok(Restored::Now)
     }
 

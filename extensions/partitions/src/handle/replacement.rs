@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use consensus_api::internal::Explain;
 use consensus_api::{GroupId, NodeId, StateMachine};
 use futures::StreamExt;
 use futures::stream::iter;
@@ -81,7 +82,9 @@ impl<S: Partition> Partitions<S> {
         let members = replica.members().await?;
         if !address.is_empty() && members.address(new) != Some(address) {
             // The reconciler adds the new host to group 0, and may be changing the membership now.
-            let retry = |error| Error::unavailable(format!("host {new} has no address yet: {error}"));
+            let retry = |error: consensus_api::Error| {
+                Error::unavailable(format!("host {new} has no address yet: {}", error.explain().cause))
+            };
             if members.address(old) == Some(address) {
                 // The reconciler adds the draining host again, without its address.
                 replica.remove(old).await.map_err(retry)?;
