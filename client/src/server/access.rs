@@ -42,6 +42,8 @@ pub struct ClientAccess {
     tls: Option<ListenerTls>,
     /// The description of the credential for each permission, for error messages.
     credential_names: BTreeMap<Permission, String>,
+    /// The setting that adds a secret, for the warning about a port without a secret.
+    secret_option: Option<String>,
     refusals: Arc<RefusalLog>,
 }
 
@@ -53,6 +55,7 @@ impl Default for ClientAccess {
             #[cfg(feature = "tls")]
             tls: None,
             credential_names: BTreeMap::new(),
+            secret_option: None,
             refusals: Arc::new(RefusalLog::new("the client port")),
         }
     }
@@ -91,6 +94,19 @@ impl ClientAccess {
     pub fn credential_name(mut self, permission: Permission, name: impl Into<String>) -> Self {
         self.credential_names.insert(permission, name.into());
         self
+    }
+
+    /// Names the setting of your program that adds a secret, such as `--secret-file`. The warning
+    /// about a port that anybody can write to then names that setting instead of this type.
+    #[must_use]
+    pub fn secret_option(mut self, name: impl Into<String>) -> Self {
+        self.secret_option = Some(name.into());
+        self
+    }
+
+    /// Returns the remedy for a port that anybody can write to.
+    pub(crate) fn open_port_remedy(&self) -> String {
+        format!("set {}", self.secret_option.as_deref().unwrap_or("one with `ClientAccess`"))
     }
 
     /// Returns the reason for refusing a call that needs `required` to a client that has only `granted`.
@@ -175,6 +191,12 @@ impl ClientAccess {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn open_port_remedy_names_option_of_program() {
+        assert_eq!(ClientAccess::default().open_port_remedy(), "set one with `ClientAccess`");
+        assert_eq!(ClientAccess::default().secret_option("--secret").open_port_remedy(), "set --secret");
+    }
 
     #[test]
     fn first_secret_disables_anonymous_access() {

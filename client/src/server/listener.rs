@@ -265,7 +265,8 @@ impl Shared {
         if self.access.is_open_to(Permission::Write) && !incoming.is_local() {
             tracing::warn!(
                 node = self.node.0,
-                "clients need neither secret nor certificate at {incoming}: any host that reaches it can write; set one with `ClientAccess`"
+                "clients need neither secret nor certificate at {incoming}: any host that reaches it can write; {}",
+                self.access.open_port_remedy()
             );
         }
         let shared = self.clone();

@@ -42,6 +42,9 @@ options! {
         /// The password for all paths. `/health` and `/ready` also respond to a request without the password, but then omit the cause of a
         /// failure. Browsers prompt for the password; programs send it by Basic authentication with any user name, or as a Bearer token.
         password: Option<PagePassword> = [None] in [any],
+        /// The setting of your program that sets the password, such as `--password-file`. The warning about a page without a password
+        /// then names that setting instead of `password`.
+        password_option: Option<String> = [None] in [any],
         /// TLS for the page, which is then served only over `https://`. Without TLS, the password is sent in plain text.
         tls: Option<PageTls> = [None] in [any],
         /// The URLs of the other members' pages, such as `http://10.0.0.2:8080/`, for this page to link to.

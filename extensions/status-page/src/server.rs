@@ -54,9 +54,10 @@ impl StatusPage {
     ) -> io::Result<Self> {
         let (listener, address) = bind(&config, address).await?;
         if config.password.is_none() && !address.ip().to_canonical().is_loopback() {
+            let option = config.password_option.as_deref().unwrap_or("one with `StatusPageConfig::password`");
             tracing::warn!(
                 node = source.status().node.0,
-                "the status page at {address} needs no password: any host that reaches it can read it; set one with `StatusPageConfig::password`"
+                "the status page at {address} needs no password: any host that reaches it can read it; set {option}"
             );
         }
         let responder = Arc::new(Responder::new(source.clone(), partitions, config));
