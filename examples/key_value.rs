@@ -26,7 +26,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use program::{LogOptions, address, command_line};
+use program::{LogOptions, address, command_line, print_error};
 use quorate::client::Remote;
 use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::{ApplyContext, Client, FileLog, Node, Queryable, StateMachine, Tcp, snapshot_with_serde};
@@ -235,7 +235,7 @@ async fn main() -> ExitCode {
         }
     };
     if let Err(error) = result {
-        eprintln!("error: {error}");
+        print_error("error", &*error);
         return ExitCode::FAILURE;
     }
     ExitCode::SUCCESS

@@ -15,7 +15,8 @@ const ALLOWED: [(&str, &[&str], &[&str]); 19] = [
     ("quorate-registers", &["quorate-consensus-api", "quorate-paxos", "quorate-node"], &[]),
     ("quorate-credentials", &["quorate-consensus-api"], &[]),
     ("quorate-transport-tcp", &["quorate-consensus-api", "quorate-credentials"], &["quorate-testkit"]),
-    ("quorate-storage-file", &["quorate-consensus-api"], &["quorate-testkit"]),
+    // Only the feature `tool` uses `quorate-program`.
+    ("quorate-storage-file", &["quorate-consensus-api", "quorate-program"], &["quorate-testkit"]),
     ("quorate-replica", &["quorate-consensus-api"], &[]),
     ("quorate-node", &["quorate-consensus-api", "quorate-replica"], &["quorate-testkit"]),
     (

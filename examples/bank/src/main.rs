@@ -14,7 +14,7 @@ mod host;
 
 use std::process::ExitCode;
 
-use program::{LogOptions, command_line};
+use program::{LogOptions, command_line, print_error};
 use quorate_transactions::Error;
 use tokio::runtime::Runtime;
 
@@ -60,7 +60,7 @@ fn run(options: Options) -> Result<(), Failure> {
 
 fn main() -> ExitCode {
     let Err(error) = run(command_line::parse()) else { return ExitCode::SUCCESS };
-    eprintln!("bank: {error}");
+    print_error("bank", &*error);
     let is_unknown = error.downcast_ref().is_some_and(Error::may_have_happened);
     if is_unknown { ExitCode::from(OUTCOME_UNKNOWN) } else { ExitCode::FAILURE }
 }

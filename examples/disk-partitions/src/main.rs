@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use disk_partitions::{CLUSTER, Command, Operation, Texts};
-use program::{LogOptions, address, command_line, size};
+use program::{LogOptions, address, command_line, print_error, size};
 use quorate::client::{ClientAccess, Permission, Secret};
 use quorate::disk::{DiskError, OnDisk};
 use quorate::engine::Engine;
@@ -146,7 +146,7 @@ async fn main() -> ExitCode {
     let options: Options = command_line::parse();
     options.log.init();
     if let Err(error) = run(options).await {
-        eprintln!("error: {error}");
+        print_error("error", &*error);
         return ExitCode::FAILURE;
     }
     ExitCode::SUCCESS

@@ -18,9 +18,10 @@
 
 use std::io::{BufReader, Read};
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 use std::time::Duration;
 
-use program::{LogFormat, Logging, address};
+use program::{LogFormat, Logging, address, print_error};
 use quorate::client::InProcess;
 use quorate::config::ClientConfig;
 use quorate::disk::{ApplyBatch, DigestView, DiskError, DiskQueryable, DiskStateMachine, Export, OnDisk};
@@ -146,7 +147,15 @@ async fn execute(client: &Client<OnDisk<Texts>>, line: String) -> Result<String,
 }
 
 #[tokio::main]
-async fn main() -> Result<(), DiskError> {
+async fn main() -> ExitCode {
+    if let Err(error) = run().await {
+        print_error("error", &*error);
+        return ExitCode::FAILURE;
+    }
+    ExitCode::SUCCESS
+}
+
+async fn run() -> Result<(), DiskError> {
     if std::env::args().any(|argument| argument == "--version") {
         println!("disk-state {}", env!("CARGO_PKG_VERSION"));
         return Ok(());

@@ -11,6 +11,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::process::ExitCode;
 
 use axum::extract::rejection::JsonRejection;
 use axum::extract::{Path, State};
@@ -18,7 +19,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router, routing::get};
 use clap::Parser;
-use program::{LogOptions, address, command_line};
+use program::{LogOptions, address, command_line, print_error};
 use quorate::{ApplyContext, Error, FileLog, Node, Raft, StateMachine, Tcp, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -131,7 +132,15 @@ struct Options {
 }
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
+async fn main() -> ExitCode {
+    if let Err(error) = run().await {
+        print_error("error", &*error);
+        return ExitCode::FAILURE;
+    }
+    ExitCode::SUCCESS
+}
+
+async fn run() -> Result<(), Box<dyn std::error::Error>> {
     let Options { id, http, data, peers, log } = command_line::parse();
     log.init();
     let peers: Vec<(u64, String)> = (1..).zip(peers).collect();

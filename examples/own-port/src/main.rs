@@ -16,13 +16,14 @@ mod upgrade;
 use std::error::Error;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::process::ExitCode;
 
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::serve::ListenerExt;
 use axum::{Json, Router, routing::get};
 use clap::{Parser, Subcommand};
-use program::{LogOptions, address, command_line};
+use program::{LogOptions, address, command_line, print_error};
 use quorate::client::{ClientAccess, ClientCredentials, Permission, Remote};
 use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::transport::{Incoming, Secret};
@@ -164,7 +165,15 @@ async fn add(members: Members, secret: Secret) -> Result<(), Box<dyn Error>> {
 }
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn Error>> {
+async fn main() -> ExitCode {
+    if let Err(error) = run().await {
+        print_error("error", &*error);
+        return ExitCode::FAILURE;
+    }
+    ExitCode::SUCCESS
+}
+
+async fn run() -> Result<(), Box<dyn Error>> {
     let Options { members, secret, log, command } = command_line::parse();
     log.init();
     let secret = Secret::from_file(secret)?;

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 
 use axum::http::Uri;
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use program::{LogOptions, address, command_line, size};
+use program::{LogOptions, address, command_line, print_error, size};
 use quorate::admin::AdminClient;
 use quorate::client::{ClientAccess, Permission, Remote, Secret};
 use quorate::config::{ClientConfig, ClientListenerConfig};
@@ -208,7 +208,7 @@ async fn main() -> ExitCode {
     let options: Options = command_line::parse();
     options.log.init();
     if let Err(error) = run(options).await {
-        eprintln!("error: {error}");
+        print_error("error", &*error);
         return ExitCode::FAILURE;
     }
     ExitCode::SUCCESS

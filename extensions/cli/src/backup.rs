@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::{join, join_all};
 use indicatif::{ProgressBar, ProgressStyle};
+use program::{Explain, Explanation};
 use quorate::Error;
 use quorate::admin::AdminClient;
 use quorate::backup::BackupInfo;
@@ -37,11 +38,10 @@ pub(crate) fn name_of(file: &Path) -> String {
 }
 
 /// Opens standard input or standard output as a file, which has no line buffer. Refuses a terminal.
-fn open_stream(stream: impl AsFd + IsTerminal, remedy: &str) -> Result<File, String> {
+fn open_stream(stream: impl AsFd + IsTerminal, remedy: &str) -> Result<File, Explanation> {
     if stream.is_terminal() {
-        return Err(format!(
-            "a backup is binary, and `-` stands for a terminal here; {remedy}, or name a file"
-        ));
+        return Err(Explanation::new("a backup is binary, and `-` stands for a terminal here")
+            .with_remedy(format!("{remedy}, or name a file")));
     }
     let duplicate =
         stream.as_fd().try_clone_to_owned().map_err(|error| format!("`-` cannot be opened: {error}"))?;
@@ -72,8 +72,8 @@ pub(crate) async fn write(
 pub(crate) async fn store<T>(
     file: &Path,
     overwrite: bool,
-    fill: impl AsyncFnOnce(File, &str) -> Result<T, String>,
-) -> Result<T, String> {
+    fill: impl AsyncFnOnce(File, &str) -> Result<T, Explanation>,
+) -> Result<T, Explanation> {
     if is_stream(file) {
         return fill(open_stream(std::io::stdout(), "redirect standard output")?, "standard output").await;
     }
@@ -86,7 +86,7 @@ pub(crate) async fn store<T>(
     let writing = fill(File::from_std(temporary_file), &name);
     let info = tokio::select! {
         info = writing => info?,
-        () = interrupted => return Err("interrupted; there is no backup".to_owned()),
+        () = interrupted => return Err(Explanation::new("interrupted").with_outcome("there is no backup")),
     };
     // Check again: a file may have appeared at the destination meanwhile.
     let destination = target::resolve(file, overwrite)?;
@@ -99,7 +99,12 @@ pub(crate) async fn store<T>(
 }
 
 /// Takes a backup, and writes it to `out`, which messages call `name`.
-async fn receive(admin: &AdminClient, is_local: bool, out: File, name: &str) -> Result<BackupInfo, String> {
+async fn receive(
+    admin: &AdminClient,
+    is_local: bool,
+    out: File,
+    name: &str,
+) -> Result<BackupInfo, Explanation> {
     let bar = spinner("the node takes a snapshot");
     let (to, from) = duplex(paced::PIECE_BYTES);
     let to = WithProgress { inner: to, bar: bar.clone() };
@@ -112,10 +117,10 @@ async fn receive(admin: &AdminClient, is_local: bool, out: File, name: &str) -> 
     // Report a disk error first, because the client sees it only as a broken pipe.
     stored.map_err(|error| write_error(name, &error))?;
     info.map_err(|error| match error {
-        Error::NoLeader { removed: None, .. } if !is_local => {
-            format!("{error}; --local backs up without a leader, and may lack the last writes")
-        }
-        error => error.to_string(),
+        Error::NoLeader { removed: None, .. } if !is_local => error
+            .explain()
+            .with_remedy("try again; --local backs up without a leader, and may lack the last writes"),
+        error => error.explain(),
     })
 }
 
@@ -137,16 +142,17 @@ pub(crate) fn interruption() -> io::Result<impl Future<Output = ()>> {
 }
 
 /// Verifies a backup file by reading it completely, and prints its metadata.
-pub(crate) async fn check(file: &Path, options: &Options) -> Result<(), String> {
-    print(&description(&read(&mut open(file).await?, file).await?, file, None, options))
+pub(crate) async fn check(file: &Path, options: &Options) -> Result<(), Explanation> {
+    let info = read(&mut open(file).await?, file).await?;
+    Ok(print(&description(&info, file, None, options))?)
 }
 
-async fn read(from: &mut WithProgress<File>, file: &Path) -> Result<BackupInfo, String> {
-    BackupInfo::read(from).await.map_err(|error| format!("{}: {error}", name_of(file)))
+async fn read(from: &mut WithProgress<File>, file: &Path) -> Result<BackupInfo, Explanation> {
+    BackupInfo::read(from).await.map_err(|error| error.explain().with_context(name_of(file)))
 }
 
 /// Opens a backup for reading. `-` is standard input.
-pub(crate) async fn open(file: &Path) -> Result<WithProgress<File>, String> {
+pub(crate) async fn open(file: &Path) -> Result<WithProgress<File>, Explanation> {
     let read_error = |error| format!("{} cannot be read: {error}", name_of(file));
     let inner = if is_stream(file) {
         open_stream(std::io::stdin(), "redirect standard input")?
@@ -159,7 +165,7 @@ pub(crate) async fn open(file: &Path) -> Result<WithProgress<File>, String> {
 }
 
 /// Opens a backup so that it can be read several times. Standard input and pipes are first copied to a temporary file without a name.
-pub(crate) async fn open_repeatable(file: &Path) -> Result<WithProgress<File>, String> {
+pub(crate) async fn open_repeatable(file: &Path) -> Result<WithProgress<File>, Explanation> {
     let mut from = open(file).await?;
     if !is_stream(file) && file.is_file() {
         return Ok(from);
@@ -172,11 +178,8 @@ pub(crate) async fn open_repeatable(file: &Path) -> Result<WithProgress<File>, S
     };
     copied.await.map_err(|error| {
         let directory = std::env::temp_dir();
-        format!(
-            "{} cannot be copied to {}: {error}; name another directory in TMPDIR",
-            name_of(file),
-            directory.display()
-        )
+        Explanation::new(format!("{} cannot be copied to {}: {error}", name_of(file), directory.display()))
+            .with_remedy("name another directory in TMPDIR")
     })
 }
 
@@ -195,9 +198,9 @@ pub(crate) async fn restore(
     while let [(endpoint, node), others @ ..] = remaining {
         if let Err(failure) = send(&mut from, node).await {
             let restored = &nodes[..nodes.len() - remaining.len()];
-            let problem = format!("node at {endpoint}: {}", failure.text);
+            let problem = failure.explanation.with_context(format!("node at {endpoint}"));
             if restored.is_empty() {
-                return Err(Failure { text: problem, ..failure });
+                return Err(Failure { explanation: problem, may_have_happened: failure.may_have_happened });
             }
             let (restored, retry_command) =
                 (join_endpoints(restored), restore_command(file, &join_endpoints(remaining)));

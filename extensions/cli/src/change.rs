@@ -4,6 +4,7 @@ use std::io::{self, BufRead, IsTerminal, Write};
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
+use program::Explain;
 use quorate::admin::{AdminClient, Membership};
 use quorate::health::Contact;
 use quorate::runtime::Role;
@@ -40,7 +41,7 @@ pub(crate) async fn execute(admin: &AdminClient, options: &Options) -> Result<()
         }
         Command::Remove { id, force } => {
             let members = admin.members().await.map_err(|error| {
-                format!("nothing was changed, because the members cannot be read: {error}")
+                error.explain().with_context("nothing was changed, because the members cannot be read")
             })?;
             let warning = removal_warning(&members, *id, *force, &unfit_nodes(admin).await);
             confirm(warning.as_deref(), options)?;
@@ -79,14 +80,13 @@ pub(crate) async fn execute(admin: &AdminClient, options: &Options) -> Result<()
 /// Explains that `add` has added a learner, but has not promoted the learner.
 async fn not_promoted(admin: &AdminClient, id: NodeId, error: &Error, options: &Options) -> String {
     let vote = if error.may_have_happened() { "may have" } else { "has" };
-    let error = error.to_string();
-    let error = error.strip_suffix("; it did not happen").unwrap_or(&error);
+    let cause = error.explain().cause;
     let problems = admin.health().await.map(|health| health.problems).unwrap_or_default();
     let causes: Vec<String> =
         problems.iter().filter(|it| it.node == Some(id)).map(|it| format!("{it}\n")).collect();
     let (causes, program) = (causes.concat(), options.program());
     format!(
-        "node {id} is a learner, and {vote} no vote: {error}\n{causes}Once that is fixed, run `{program} promote {id}`. To undo the \
+        "node {id} is a learner, and {vote} no vote: {cause}\n{causes}Once that is fixed, run `{program} promote {id}`. To undo the \
          addition, run `{program} remove {id}`."
     )
 }

@@ -53,7 +53,7 @@ impl Comparison {
                     comparison.by_digest.entry(digest.digest).or_default().push(digest.node);
                 }
                 Err(error) => {
-                    comparison.missing.insert(node, without_outcome(&error.to_string()).to_owned());
+                    comparison.missing.insert(node, without_outcome(&error));
                 }
             }
         }
@@ -132,11 +132,9 @@ pub(crate) async fn run(
     let names_groups = options.group.is_some() || groups.len() > 1;
     let (mut has_diverged, mut is_complete) = (false, true);
     for (group, addresses) in groups {
-        let comparison =
-            Comparison::run(group, &addresses, connect).await.unwrap_or_else(|error| Comparison {
-                error: Some(without_outcome(&error.to_string()).to_owned()),
-                ..Comparison::default()
-            });
+        let comparison = Comparison::run(group, &addresses, connect).await.unwrap_or_else(|error| {
+            Comparison { error: Some(without_outcome(&error)), ..Comparison::default() }
+        });
         has_diverged |= comparison.has_diverged();
         is_complete &= comparison.is_complete();
         if options.json {

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use program::Explanation;
 use quorate::client::{ClientCredentials, ClientTls, Secret};
 use quorate::transport::TransportError;
 
@@ -27,7 +28,7 @@ pub(crate) struct Credentials {
 
 impl Credentials {
     /// Loads the secret and the certificates from their files.
-    pub(crate) fn read(&self) -> Result<ClientCredentials, String> {
+    pub(crate) fn read(&self) -> Result<ClientCredentials, Explanation> {
         let mut credentials = ClientCredentials::default();
         if let Some(file) = &self.secret_file {
             credentials = credentials.secret(Secret::from_file(file).map_err(|error| error.to_string())?);
@@ -38,14 +39,13 @@ impl Credentials {
         Ok(credentials)
     }
 
-    fn tls(&self) -> Result<Option<ClientTls>, String> {
-        let to_message = |error: TransportError| error.to_string();
+    fn tls(&self) -> Result<Option<ClientTls>, Explanation> {
+        let to_message = |error: TransportError| Explanation::new(error);
         let Some(authority) = &self.tls_ca else {
             return match (&self.tls_cert, &self.tls_key, &self.tls_server_name) {
                 (None, None, None) => Ok(None),
-                _ => {
-                    Err("TLS needs the certificate of the nodes' authority; give it with --tls-ca".to_owned())
-                }
+                _ => Err(Explanation::new("TLS needs the certificate of the nodes' authority")
+                    .with_remedy("give it with --tls-ca")),
             };
         };
         let mut tls = ClientTls::from_file(authority).map_err(to_message)?;
@@ -53,9 +53,8 @@ impl Credentials {
             (Some(certificate), Some(key)) => tls.certificate(certificate, key).map_err(to_message)?,
             (None, None) => tls,
             _ => {
-                return Err(
-                    "a certificate and its key belong together; give --tls-cert and --tls-key".to_owned()
-                );
+                return Err(Explanation::new("a certificate and its key belong together")
+                    .with_remedy("give --tls-cert and --tls-key"));
             }
         };
         match &self.tls_server_name {

@@ -1,42 +1,62 @@
 //! [`Failure`]: the error of a command, and whether the command may have changed something.
 
+use program::{Explain, Explanation, print_error};
 use quorate::Error;
 use serde_json::json;
 
 use crate::text::printable;
 
+/// The name at the beginning of each line of a failure.
+const PROGRAM: &str = "quorate";
+
 /// The error of a command.
 #[derive(Debug)]
 pub(crate) struct Failure {
-    pub(crate) text: String,
+    /// The message. Its cause may have several lines, such as one for each endpoint.
+    pub(crate) explanation: Explanation,
     /// Whether the change may have been applied, wholly or in part. If false, nothing has changed.
     pub(crate) may_have_happened: bool,
 }
 
 impl Failure {
     /// Creates a failure that occurred after all or part of a change was applied.
-    pub(crate) const fn after_change(text: String) -> Self {
-        Self { text, may_have_happened: true }
+    pub(crate) fn after_change(error: impl Into<Explanation>) -> Self {
+        Self { explanation: error.into(), may_have_happened: true }
     }
 
     /// Converts the error of a change request.
     pub(crate) fn of_change(error: Error) -> Self {
-        Self { text: error.to_string(), may_have_happened: error.may_have_happened() }
+        Self { explanation: error.explain(), may_have_happened: error.may_have_happened() }
     }
 
     /// Prints the failure to standard error, as a single line of JSON or as text.
     pub(crate) fn report(&self, is_json: bool) {
         if is_json {
-            eprintln!("{}", json!({ "error": self.text, "may_have_happened": self.may_have_happened }));
-        } else {
-            self.text.lines().for_each(|line| eprintln!("quorate: {}", printable(line)));
+            let text = self.explanation.to_string();
+            eprintln!("{}", json!({ "error": text, "may_have_happened": self.may_have_happened }));
+            return;
         }
+        // The outcome and the remedy follow the last line of the cause.
+        let mut lines: Vec<String> = self.explanation.cause.lines().map(printable).collect();
+        let mut last = self.explanation.clone();
+        last.cause = lines.pop().unwrap_or_default();
+        for line in lines {
+            print_error(PROGRAM, &Explanation::from(line));
+        }
+        print_error(PROGRAM, &last);
     }
 }
 
 /// Converts the message of a failure that occurred before any change.
+impl From<Explanation> for Failure {
+    fn from(explanation: Explanation) -> Self {
+        Self { explanation, may_have_happened: false }
+    }
+}
+
+/// Converts the message of a failure that occurred before any change, and has no separate remedy.
 impl From<String> for Failure {
     fn from(text: String) -> Self {
-        Self { text, may_have_happened: false }
+        Explanation::from(text).into()
     }
 }

@@ -17,9 +17,8 @@ type HostGroups<'a> = (&'a str, Result<Vec<GroupStatus>, Error>);
 
 /// Prints the groups. Fails if no host responded.
 pub(crate) fn show(hosts: &[HostGroups<'_>], options: &Options) -> Result<(), String> {
-    let errors = hosts
-        .iter()
-        .filter_map(|(endpoint, list)| Some(endpoint_error(endpoint, &list.as_ref().err()?.to_string())));
+    let errors =
+        hosts.iter().filter_map(|(endpoint, list)| Some(endpoint_error(endpoint, list.as_ref().err()?)));
     let errors: Vec<String> = errors.collect();
     if options.json {
         print(&format!("{}\n", hosts.iter().map(host_json).collect::<Value>()))?;

@@ -128,7 +128,7 @@ async fn run_on_cluster(options: &Options) -> Result<(), Failure> {
         }
         Command::Groups => Ok(groups::show(&admin.groups().await, options)?),
         Command::Members => {
-            let members = admin.members().await.map_err(|error| error.to_string())?;
+            let members = admin.members().await.map_err(program::Explanation::from)?;
             Ok(show_members(&members, options)?)
         }
         Command::Snapshot => {

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use program::Explanation;
 use quorate::NodeId;
 use quorate::admin::{EngineKind, Membership};
 use quorate::offline::{NewMember, check_empty};
@@ -42,14 +43,13 @@ impl NewMemberOptions {
         default_id: NodeId,
         engine: EngineKind,
         old: &Membership,
-    ) -> Result<NewMember, String> {
+    ) -> Result<NewMember, Explanation> {
         if self.initial_members.is_empty() && !engine.capabilities.membership_change {
-            return Err(format!(
-                "the engine {} cannot add members later; name all members with --initial-members {}, and run this command for each of \
-                 them with its --id",
-                engine.name,
+            let cause = format!("the engine {} cannot add members later", engine.name);
+            return Err(Explanation::new(cause).with_remedy(format!(
+                "name all members with --initial-members {}, and run this command for each of them with its --id",
                 list(old.voters())
-            ));
+            )));
         }
         let name = self.new_cluster.as_deref().unwrap_or_default().trim();
         let member = NewMember::new(
@@ -59,28 +59,25 @@ impl NewMemberOptions {
             directory,
         );
         if !member.cluster.members.contains(&member.node) {
-            return Err(format!(
-                "--initial-members does not name node {}; choose one of them with --id",
-                member.node
-            ));
+            let cause = format!("--initial-members does not name node {}", member.node);
+            return Err(Explanation::new(cause).with_remedy("choose one of them with --id"));
         }
         // The restore or the recovery judges an existing log, which an interrupted attempt may have left.
         if let Some(into) =
             self.into.as_ref().filter(|into| StoppedLog::locate(into).as_deref() != Some(directory))
         {
-            check_empty(into).map_err(|error| error.to_string())?;
+            check_empty(into)?;
         }
         Ok(member)
     }
 }
 
 /// Refuses `--group`, because a new cluster consists of single nodes.
-pub(crate) fn check_no_group(options: &Options) -> Result<(), String> {
+pub(crate) fn check_no_group(options: &Options) -> Result<(), Explanation> {
     match options.group {
         None | Some(0) => Ok(()),
-        Some(_) => {
-            Err("this command bootstraps a new cluster, not a group of a host; leave out --group".to_owned())
-        }
+        Some(_) => Err(Explanation::new("this command bootstraps a new cluster, not a group of a host")
+            .with_remedy("leave out --group")),
     }
 }
 

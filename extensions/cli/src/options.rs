@@ -57,12 +57,13 @@ pub(crate) struct Options {
 
 impl Options {
     /// Returns the endpoints. Fails if there is no endpoint.
-    pub(crate) fn endpoints(&self) -> Result<Vec<&str>, String> {
+    pub(crate) fn endpoints(&self) -> Result<Vec<&str>, program::Explanation> {
         let endpoints =
             self.endpoints.iter().map(|endpoint| endpoint.trim()).filter(|endpoint| !endpoint.is_empty());
         let endpoints: Vec<&str> = endpoints.collect();
         if endpoints.is_empty() {
-            return Err("no node is given; name some with --endpoint HOST:PORT".to_owned());
+            return Err(program::Explanation::new("no node is given")
+                .with_remedy("name some with --endpoint HOST:PORT"));
         }
         Ok(endpoints)
     }

@@ -3,10 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use program::{Explain, Explanation};
 use quorate::offline::{DatabaseCopy, OfflineError, Survivor};
-use quorate::storage::StorageError;
 use quorate::{NodeId, StartError};
 use serde_json::{Value, json};
+use storage_file::internal::DirectoryOfHost;
 
 use crate::failure::Failure;
 use crate::new_member::{self, NewMemberOptions, printable_lines};
@@ -57,16 +58,15 @@ pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Fa
     };
     if is_of_etcd(&survivor) {
         let directory = survivor.directory().display();
-        return Err(
-            format!("{directory} belongs to quorate-etcd, which recovers in place; {ETCD_REMEDY}").into()
-        );
+        let cause = format!("{directory} belongs to quorate-etcd, which recovers in place");
+        return Err(Explanation::new(cause).with_remedy(ETCD_REMEDY).into());
     }
     let (log, state) = settings.layout(&survivor, into)?;
     let (engine, last) = (survivor.engine(), survivor.log().last().0);
     let member = settings.new.member(&log, survivor.node(), engine, survivor.log().membership())?;
     let database = state.as_ref().map(|(from, to)| DatabaseCopy::new(from, to));
     let recovered = survivor.unsafe_bootstrap_deferred(&member, accepted, database.as_ref()).await;
-    recovered.map_err(|error| error.to_string())?;
+    recovered.map_err(Explanation::from)?;
     let state = state.as_ref().map(|(_, to)| to.as_path());
     json["new"] = new_member::done_json(&member, engine, state);
     let text = description + &new_member::done_text(&member, engine, last, state);
@@ -82,7 +82,7 @@ impl Settings {
         &self,
         survivor: &Survivor,
         into: &Path,
-    ) -> Result<(PathBuf, Option<StateDirectories>), String> {
+    ) -> Result<(PathBuf, Option<StateDirectories>), Explanation> {
         let subdirectory =
             survivor.directory().file_name().filter(|_| survivor.directory() != self.directory);
         let log = subdirectory.map_or_else(|| into.to_owned(), |name| into.join(name));
@@ -90,40 +90,40 @@ impl Settings {
         let usual = DatabaseCopy::holds_database(&usual.0).then_some(usual);
         let state = self.state.clone().zip(self.state_into.clone()).or(usual);
         if state.is_none() && survivor.log().needs_database() {
-            return Err(format!(
-                "{} holds only the log of a state on disk; name the directory that contains both log and state, or the state \
-                 directories with --state and --state-into",
-                survivor.directory().display()
+            let cause = format!("{} holds only the log of a state on disk", survivor.directory().display());
+            return Err(Explanation::new(cause).with_remedy(
+                "name the directory that contains both log and state, or the state directories with --state \
+                 and --state-into",
             ));
         }
         Ok((log, state))
     }
 }
 
-/// Formats the error of opening a survivor. A host with several groups has other remedies than a single node.
-fn describe_error(error: &OfflineError) -> String {
-    match error {
-        OfflineError::Log(StartError::Storage(StorageError::Foreign { path, field: "a host", .. })) => {
-            format!(
-                "{} belongs to a host with several groups, and this command recovers only a single node. For partitions, start the surviving \
-             hosts, and run `quorate partitions recover --lost HOSTS`. For another group, start this host, run \
-             `quorate --group NUMBER backup --local FILE`, and restore that backup",
-                path.display()
-            )
-        }
-        other => other.to_string(),
+/// Explains the error of opening a survivor. A host with several groups has other remedies than a single node.
+fn describe_error(error: &OfflineError) -> Explanation {
+    if let OfflineError::Log(StartError::Storage(error)) = error
+        && let Some(DirectoryOfHost { path }) = DirectoryOfHost::from_error(error)
+    {
+        let cause = format!(
+            "{} belongs to a host with several groups, and this command recovers only a single node",
+            path.display()
+        );
+        return Explanation::new(cause).with_remedy(
+            "for partitions, start the surviving hosts, and run `quorate partitions recover --lost HOSTS`. \
+             For another group, start this host, run `quorate --group NUMBER backup --local FILE`, and \
+             restore that backup",
+        );
     }
+    error.explain()
 }
 
 /// Checks that the survivor belongs to the cluster that `--cluster` names.
-fn check_cluster(survivor: &Survivor, options: &Options) -> Result<(), String> {
+fn check_cluster(survivor: &Survivor, options: &Options) -> Result<(), Explanation> {
     let (directory, cluster) = (survivor.directory(), survivor.cluster());
     if !options.cluster.is_empty() && options.cluster != cluster {
-        return Err(format!(
-            "{} belongs to cluster {cluster}, not {}; name another directory, or correct --cluster",
-            directory.display(),
-            options.cluster
-        ));
+        let cause = format!("{} belongs to cluster {cluster}, not {}", directory.display(), options.cluster);
+        return Err(Explanation::new(cause).with_remedy("name another directory, or correct --cluster"));
     }
     Ok(())
 }

@@ -3,9 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use program::{Explain, Explanation};
 use quorate::NodeId;
 use quorate::admin::EngineKind;
-use quorate::backup::OpenBackup;
+use quorate::backup::{BackupError, OpenBackup};
 use quorate::offline::{self, ENGINES, OfflineError};
 
 use crate::failure::Failure;
@@ -41,25 +42,24 @@ pub(crate) async fn into_directory(
 ) -> Result<(), Failure> {
     new_member::check_no_group(options)?;
     let file = &settings.file;
-    let invalid = |error| format!("{}: {error}", backup::name_of(file));
+    let invalid = |error: BackupError| error.explain().with_context(backup::name_of(file));
     let source = OpenBackup::open(backup::open(file).await?).await.map_err(invalid)?;
     if !options.cluster.is_empty() {
-        source.check_cluster(&options.cluster).map_err(|error| invalid(error) + " with --cluster")?;
+        source.check_cluster(&options.cluster).map_err(|error| {
+            let mut explanation = invalid(error);
+            explanation.remedy = explanation.remedy.map(|remedy| remedy + " with --cluster");
+            explanation
+        })?;
     }
     let described = source.info();
     let engine = settings.engine.or_else(|| offline::engine_named(&described.engine)).ok_or_else(|| {
-        format!(
-            "the backup names the engine {}; choose one of {} with --engine",
-            described.engine,
-            engine_names()
-        )
+        Explanation::new(format!("the backup names the engine {}", described.engine))
+            .with_remedy(format!("choose one of {} with --engine", engine_names()))
     })?;
     let member = settings.new.member(into, NodeId(1), engine, &described.membership)?;
     let info = offline::restore_unchecked(source, engine, &member).await.map_err(|error| match error {
-        OfflineError::Backup(error) if !matches!(error, quorate::backup::BackupError::Start(_)) => {
-            invalid(error)
-        }
-        error => error.to_string(),
+        OfflineError::Backup(error) if !matches!(error, BackupError::Start(_)) => invalid(error),
+        error => error.explain(),
     })?;
     let text = if options.json {
         let mut json = backup::json(&info, file);

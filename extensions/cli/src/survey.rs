@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures::future::{join, join_all};
+use program::Explain;
 use quorate::admin::AdminClient;
 use quorate::client::ClientCredentials;
 use quorate::health::{Health, MemberHealth};
@@ -143,19 +144,20 @@ impl ClusterSurvey {
     pub(crate) fn errors(&self) -> Vec<String> {
         let errors =
             self.endpoints.iter().filter_map(|(endpoint, state)| Some((endpoint, state.as_ref().err()?)));
-        errors.map(|(endpoint, error)| endpoint_error(endpoint, &error.to_string())).collect()
+        errors.map(|(endpoint, error)| endpoint_error(endpoint, error)).collect()
     }
 }
 
-/// Formats an endpoint's error, prefixed with the endpoint unless the error names it already.
-pub(crate) fn endpoint_error(endpoint: &str, error: &str) -> String {
-    let error = without_outcome(error);
-    if error.contains(endpoint) { error.to_owned() } else { format!("{endpoint}: {error}") }
+/// Formats the error of a request to `endpoint` that changes nothing, so that it names the endpoint.
+pub(crate) fn endpoint_error(endpoint: &str, error: &Error) -> String {
+    let text = without_outcome(error);
+    // The message of an unreachable member names the address already.
+    if error.is_unreachable() { text } else { format!("{endpoint}: {text}") }
 }
 
-/// Removes the statement about the effect from the error of a request that changes nothing.
-pub(crate) fn without_outcome(error: &str) -> &str {
-    error.strip_suffix("; it did not happen").unwrap_or(error)
+/// Formats the error of a request that changes nothing, so that its outcome does not matter.
+pub(crate) fn without_outcome(error: &Error) -> String {
+    error.explain().without_outcome().to_string()
 }
 
 /// Returns the client address of a member. A loopback address of another machine would address this machine, so it is omitted.
@@ -211,5 +213,21 @@ async fn health_from_statuses(client: &AdminClient, committed: Index) -> Result<
             return Ok(health);
         }
         sleep(CATCH_UP_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn endpoint_error_names_endpoint_once_and_has_no_outcome() {
+        let no_leader = Error::NoLeader { waited: Duration::from_millis(5), removed: None };
+        assert_eq!(
+            endpoint_error("a:1", &no_leader),
+            "a:1: no leader could be reached within 5 ms; try again"
+        );
+        let unreachable = Error::unreachable("a:1", "no such host");
+        assert_eq!(endpoint_error("a:1", &unreachable), "no member answers at a:1: no such host");
     }
 }

@@ -3,24 +3,26 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use program::Explanation;
 use tempfile::TempPath;
 
 /// Resolves symbolic links in `file`. Rejects an existing destination, unless it is a regular file and `overwrite` is true.
-pub(crate) fn resolve(file: &Path, overwrite: bool) -> Result<PathBuf, String> {
+pub(crate) fn resolve(file: &Path, overwrite: bool) -> Result<PathBuf, Explanation> {
     let path = file.display();
     match file.canonicalize() {
         Ok(destination) if !destination.is_file() => {
-            Err(format!("{path} exists, and is not a regular file; name another file"))
+            Err(Explanation::new(format!("{path} exists, and is not a regular file"))
+                .with_remedy("name another file"))
         }
-        Ok(_) if !overwrite => {
-            Err(format!("{path} exists already; name another file, or replace it with --overwrite"))
-        }
+        Ok(_) if !overwrite => Err(Explanation::new(format!("{path} exists already"))
+            .with_remedy("name another file, or replace it with --overwrite")),
         Ok(destination) => Ok(destination),
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(format!("{path} cannot be examined: {error}"))
+            Err(format!("{path} cannot be examined: {error}").into())
         }
         Err(_) if file.is_symlink() => {
-            Err(format!("{path} is a link to a file that does not exist; name that file"))
+            Err(Explanation::new(format!("{path} is a link to a file that does not exist"))
+                .with_remedy("name that file"))
         }
         Err(_) => Ok(file.to_owned()),
     }

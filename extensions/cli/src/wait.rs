@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use program::Explanation;
 use quorate::NodeId;
 use quorate::client::ClientCredentials;
 use quorate::health::{Health, ProblemKind};
@@ -36,7 +37,7 @@ pub(crate) async fn run(
     credentials: &ClientCredentials,
     settings: &Settings,
     options: &Options,
-) -> Result<(), String> {
+) -> Result<(), Explanation> {
     let (start, mut shown, mut report) = (Instant::now(), None, None);
     let partitions =
         PartitionsAdmin::remote(&options.cluster, endpoints.iter().copied(), credentials.clone());
@@ -54,7 +55,7 @@ pub(crate) async fn run(
             .iter()
             .fold(obstacle, |reason, problem| format!("{reason}\n  {}", printable(problem)));
         if start.elapsed() >= settings.timeout {
-            return Err(format!("timed out: {reason}"));
+            return Err(format!("timed out: {reason}").into());
         }
         let kinds = Some(problems.map(|problem| (problem.kind, problem.node)).collect::<Vec<_>>());
         if !options.json && shown != kinds {
@@ -70,11 +71,11 @@ pub(crate) async fn run(
     } else {
         options.text_in_group(&done)
     };
-    print(&format!("{line}\n"))
+    Ok(print(&format!("{line}\n"))?)
 }
 
 /// Returns the reason to keep waiting. Fails if `node` is not a member, which is probably a typing error.
-fn obstacle(survey: &ClusterSurvey, node: Option<NodeId>) -> Result<Option<String>, String> {
+fn obstacle(survey: &ClusterSurvey, node: Option<NodeId>) -> Result<Option<String>, Explanation> {
     let (Some(health), Some(readiness)) = (&survey.health, survey.readiness()) else {
         return Ok(Some(printable(&survey.errors().join("; "))));
     };
@@ -87,7 +88,8 @@ fn obstacle(survey: &ClusterSurvey, node: Option<NodeId>) -> Result<Option<Strin
     Ok(match node {
         None => (!health.problems.is_empty()).then(|| "the cluster has problems".to_owned()),
         Some(node) if health.member(node).is_none() => {
-            return Err(format!("node {node} is not a member; `quorate members` lists the members"));
+            return Err(Explanation::new(format!("node {node} is not a member"))
+                .with_remedy("`quorate members` lists the members"));
         }
         Some(node) if has_problem(health, ProblemKind::DataDamaged, Some(node)) => {
             Some(format!("node {node} may be unable to restart until it has repaired its data"))

@@ -2,17 +2,11 @@
 
 use std::fmt::Display;
 use std::io::{Write, stderr, stdout};
-use std::sync::OnceLock;
 
-use program::{LogFormat, escaped};
+use program::{Explanation, LogFormat, escaped, print_error};
 
-/// The format of the log, once this process has a log.
-static LOG_FORMAT: OnceLock<LogFormat> = OnceLock::new();
-
-/// Records that the process has installed a subscriber.
-pub(crate) fn log_from_now_on(format: LogFormat) {
-    let _ = LOG_FORMAT.set(format);
-}
+/// The name at the beginning of each line on standard error.
+const PROGRAM: &str = "kv";
 
 /// Prints a line to standard output.
 pub(crate) fn print(line: impl Display) {
@@ -22,55 +16,21 @@ pub(crate) fn print(line: impl Display) {
 
 /// Logs a warning. A command that has no log prints the warning to standard error.
 pub(crate) fn warn(message: impl Display) {
-    match LOG_FORMAT.get() {
-        Some(_) => tracing::warn!(target: "quorate_kv", "{message}"),
-        None => print_to_stderr(message),
+    if LogFormat::installed().is_some() {
+        tracing::warn!(target: "quorate_kv", "{message}");
+    } else {
+        let _ = writeln!(stderr(), "{PROGRAM}: {}", escaped(&message.to_string()));
     }
 }
 
 /// Prints the error with which the process exits. A JSON log gets a log line, so that all its lines parse.
-pub(crate) fn fail(message: impl Display) {
-    if LOG_FORMAT.get() == Some(&LogFormat::Json)
+pub(crate) fn fail(error: impl Into<Explanation>) {
+    let error: Explanation = error.into();
+    if LogFormat::installed() == Some(LogFormat::Json)
         && tracing::enabled!(target: "quorate_kv", tracing::Level::ERROR)
     {
-        tracing::error!(target: "quorate_kv", "{message}");
+        tracing::error!(target: "quorate_kv", "{error}");
     } else {
-        print_to_stderr(message);
-    }
-}
-
-fn print_to_stderr(message: impl Display) {
-    let _ = writeln!(stderr(), "kv: {}", escaped(&with_cli_remedies(message.to_string())));
-}
-
-/// Remedies in library messages that name the Rust API, each with its replacement that names a command-line option.
-const REMEDIES: [(&str, &str); 2] = [
-    ("set one with `ClientAccess`", "set --client-secret-file"),
-    ("set one with `StatusPageConfig::password`", "set --requirepass-file"),
-];
-
-/// Applies [`REMEDIES`] to `message`.
-pub(crate) fn with_cli_remedies(message: String) -> String {
-    REMEDIES.iter().fold(message, |message, (code, option)| message.replace(code, option))
-}
-
-#[cfg(test)]
-mod tests {
-    use std::fs;
-    use std::path::Path;
-
-    use super::*;
-
-    #[test]
-    fn remedies_in_library_messages_become_cli_options() {
-        let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-        let source = |name| fs::read_to_string(directory.join(name)).expect("the source file is readable");
-        // Search the source files that contain the messages, so that rewording a message fails this test.
-        let library_sources =
-            source("client/src/server/listener.rs") + &source("extensions/status-page/src/server.rs");
-        for (code, option) in REMEDIES {
-            assert!(library_sources.contains(code), "no library message contains {code}");
-            assert_eq!(with_cli_remedies(format!("{code}, and go on")), format!("{option}, and go on"));
-        }
+        print_error(PROGRAM, &error);
     }
 }

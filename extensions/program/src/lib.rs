@@ -1,4 +1,5 @@
-//! The parts that the programs of quorate share: one parser for each kind of command-line value, and the logging setup.
+//! The parts that the programs of quorate share: one parser for each kind of command-line value, the logging setup, and
+//! [`print_error`] for the message with which a program exits.
 //!
 //! ```no_run
 //! use std::time::Duration;
@@ -40,6 +41,7 @@ pub mod command_line;
 mod decimal;
 pub mod duration;
 mod escape;
+mod exit_message;
 pub mod list;
 mod logging;
 pub mod name;
@@ -48,5 +50,8 @@ pub mod size;
 #[cfg(test)]
 mod tests;
 
+#[doc(inline)]
+pub use consensus_api::internal::{Explain, Explanation};
 pub use escape::escaped;
+pub use exit_message::print_error;
 pub use logging::{LogFormat, LogOptions, Logging};

@@ -4,6 +4,7 @@ use std::convert::identity;
 use std::env;
 use std::io::{self, Write};
 use std::str::FromStr;
+use std::sync::OnceLock;
 
 use clap::{Args, ValueEnum};
 use tracing::Level;
@@ -18,6 +19,9 @@ use crate::list;
 /// The environment variable that selects the format.
 const FORMAT_VARIABLE: &str = "QUORATE_LOG_FORMAT";
 
+/// The format of the subscriber that [`Logging::init`] has installed.
+static INSTALLED_FORMAT: OnceLock<LogFormat> = OnceLock::new();
+
 /// The format of log lines. Both formats have a time in UTC and a level, and no colour codes.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, ValueEnum)]
 pub enum LogFormat {
@@ -30,6 +34,12 @@ pub enum LogFormat {
 }
 
 impl LogFormat {
+    /// Returns the format of this process's log, or `None` before [`Logging::init`]. A program with a
+    /// JSON log should log the error with which it exits, so that all its lines parse.
+    pub fn installed() -> Option<Self> {
+        INSTALLED_FORMAT.get().copied()
+    }
+
     /// Returns the format that `QUORATE_LOG_FORMAT` names, for a program without [`LogOptions`].
     pub fn from_environment() -> Result<Self, String> {
         match env::var(FORMAT_VARIABLE).unwrap_or_default().trim() {
@@ -103,6 +113,7 @@ impl Logging {
             LogFormat::Text => lines.finish().with(targets).try_init(),
             LogFormat::Json => lines.json().finish().with(targets).try_init(),
         };
+        INSTALLED_FORMAT.get_or_init(|| self.format);
         for part in invalid {
             tracing::error!(
                 "RUST_LOG is {variable:?}, of which {part} is ignored; write error, warn, info, debug or trace, or TARGET=LEVEL"

@@ -115,7 +115,7 @@ fn print_error(program: &str, error: &StartError, json: bool) {
     if json {
         eprintln!("{}", serde_json::json!({ "error": error.to_string() }));
     } else {
-        eprintln!("{program}: {error}");
+        program::print_error(program, error);
     }
 }
 

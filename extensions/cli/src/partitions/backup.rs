@@ -4,6 +4,7 @@ use std::io::Write;
 use std::path::Path;
 
 use futures::future::join;
+use program::{Explain, Explanation};
 use quorate_partitions::backup::{Error, Restored, Summary};
 use serde_json::json;
 use tokio::fs::File;
@@ -20,7 +21,7 @@ use crate::{paced, print};
 /// Writes a backup to `file`, which appears only once the backup is complete.
 pub(super) async fn write(cluster: &Cluster<'_>, file: &Path, overwrite: bool) -> Result<(), Failure> {
     let summary = store(file, overwrite, async |out: File, name: &str| {
-        let table = cluster.table().await.map_err(|failure| failure.text)?;
+        let table = cluster.table().await.map_err(|failure| failure.explanation)?;
         let (to, from) = duplex(paced::PIECE_BYTES);
         let to = WithProgress::counting(to);
         let backup = async {
@@ -32,7 +33,7 @@ pub(super) async fn write(cluster: &Cluster<'_>, file: &Path, overwrite: bool) -
         let (summary, stored) = join(backup, paced::store(from, out)).await;
         // Report a disk error first, because the backup sees it only as a broken pipe.
         stored.map_err(|error| write_error(name, &error))?;
-        summary.map_err(|error| format!("there is no backup: {error}"))
+        summary.map_err(|error| error.explain().with_context("there is no backup"))
     });
     let text = description(&summary.await?, file, cluster.options);
     if is_stream(file) {
@@ -62,7 +63,7 @@ pub(super) async fn restore(cluster: &Cluster<'_>, file: &Path, should_abort: bo
         Error::Incomplete { .. } => Failure::after_change(format!(
             "{error}\nRun the command again, or add --abort to empty the cluster."
         )),
-        error => error.to_string().into(),
+        error => error.explain().into(),
     })?;
     if should_abort {
         return cluster
@@ -78,12 +79,13 @@ pub(super) async fn restore(cluster: &Cluster<'_>, file: &Path, should_abort: bo
     print(&(description(&summary, file, cluster.options) + done)).map_err(Failure::after_change)
 }
 
-async fn verify(from: &mut WithProgress<File>, file: &Path) -> Result<Summary, String> {
+async fn verify(from: &mut WithProgress<File>, file: &Path) -> Result<Summary, Explanation> {
     Summary::verify(from).await.map_err(|error| match error {
         Error::File(quorate::backup::BackupError::NotABackup) => {
-            format!("{}: {error}; `quorate backup --check` reads the backup of a single group", name_of(file))
+            let remedy = "`quorate backup --check` reads the backup of a single group";
+            error.explain().with_context(name_of(file)).with_remedy(remedy)
         }
-        error => format!("{}: {error}", name_of(file)),
+        error => error.explain().with_context(name_of(file)),
     })
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use program::Explanation;
 use quorate::NodeId;
 use quorate::host::GroupId;
 use quorate_partitions::{Error, Key, Map, Move};
@@ -86,7 +87,8 @@ pub(super) async fn plan(cluster: &Cluster<'_>, should_run: bool) -> Result<(), 
         (false, true, false) => format!("Nothing has moved. {RUN_PLAN} executes the plan.\n"),
         (false, true, true) => "All moves are complete.\n".to_owned(),
     };
-    print(&text).map_err(|text| Failure { text, may_have_happened: should_run && has_moves })
+    print(&text)
+        .map_err(|text| Failure { explanation: text.into(), may_have_happened: should_run && has_moves })
 }
 
 /// Waits until the map is settled. Prints the reason for waiting to standard error whenever the reason changes.
@@ -100,7 +102,9 @@ pub(super) async fn wait(cluster: &Cluster<'_>, timeout: Duration) -> Result<(),
             Err(error) => return Err(error.into()),
         };
         if start.elapsed() >= timeout {
-            return Err(format!("timed out: {reason}; `quorate partitions` shows the details").into());
+            return Err(Explanation::new(format!("timed out: {reason}"))
+                .with_remedy("`quorate partitions` shows the details")
+                .into());
         }
         if !cluster.options.json && shown != reason {
             eprint!("Waiting: {}", printable_lines(&reason));

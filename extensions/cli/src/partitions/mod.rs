@@ -7,6 +7,7 @@ mod recover;
 mod settings;
 mod show;
 
+use program::{Explain, Explanation};
 use quorate::client::ClientCredentials;
 use quorate_partitions::{Error, PartitionsAdmin, RemotePartitions};
 use quorate_transactions::{Table, Tablet};
@@ -27,7 +28,7 @@ struct Cluster<'a> {
 }
 
 impl<'a> Cluster<'a> {
-    fn new(options: &'a Options) -> Result<Self, String> {
+    fn new(options: &'a Options) -> Result<Self, Explanation> {
         let (credentials, endpoints) = (options.credentials.read()?, options.endpoints()?);
         let admin = PartitionsAdmin::remote(&options.cluster, endpoints.iter().copied(), credentials.clone());
         Ok(Self { admin, endpoints, credentials, options })
@@ -53,21 +54,22 @@ impl<'a> Cluster<'a> {
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        Self { text: error.to_string(), may_have_happened: error.may_have_happened() }
+        Self { explanation: error.explain(), may_have_happened: error.may_have_happened() }
     }
 }
 
 /// Executes the command.
 pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Failure> {
     if options.group.is_some_and(|group| group != 0) {
-        return Err("`partitions` addresses all groups; leave out --group".to_owned().into());
+        return Err(Explanation::new("`partitions` addresses all groups")
+            .with_remedy("leave out --group")
+            .into());
     }
     let action = match &settings.action {
         None => return show::run(&Cluster::new(options)?, &settings.filter, settings.hex).await,
         Some(_) if settings.filter != Filter::default() => {
-            return Err("the options that select partitions apply only without a subcommand; leave them out"
-                .to_owned()
-                .into());
+            let cause = "the options that select partitions apply only without a subcommand";
+            return Err(Explanation::new(cause).with_remedy("leave them out").into());
         }
         Some(Action::Backup { file, check: true, .. }) => return backup::check(file, options).await,
         Some(action) => action,

@@ -1,5 +1,6 @@
 //! The subcommands `locks` and `recover` of `partitions`. Each change first prints what may be lost, and needs confirmation.
 
+use program::Explanation;
 use quorate::NodeId;
 use quorate::health::approximate;
 use quorate::host::GroupId;
@@ -16,7 +17,7 @@ use crate::print;
 use crate::text::{number, printable, table};
 
 pub(super) async fn list_locks(cluster: &Cluster<'_>) -> Result<(), Failure> {
-    let list = table_of(cluster).await?.locks().await.map_err(|error| error.to_string())?;
+    let list = table_of(cluster).await?.locks().await.map_err(Explanation::from)?;
     if cluster.options.json {
         let locks: Value = list.locks.iter().map(lock_json).collect();
         let json = json!({ "locks": locks, "is_truncated": list.is_truncated, "stale": spans_json(&list.stale), "unreachable": spans_json(&list.unreachable) });
@@ -52,7 +53,7 @@ pub(super) async fn list_locks(cluster: &Cluster<'_>) -> Result<(), Failure> {
 
 pub(super) async fn resolve_locks(cluster: &Cluster<'_>) -> Result<(), Failure> {
     let table = table_of(cluster).await?;
-    let plan = table.plan_lock_resolution(&[]).await.map_err(|error| error.to_string())?;
+    let plan = table.plan_lock_resolution(&[]).await.map_err(Explanation::from)?;
     print(&if cluster.options.json {
         format!("{}\n", lock_plan_json(&plan))
     } else {
@@ -68,8 +69,7 @@ pub(super) async fn resolve_locks(cluster: &Cluster<'_>) -> Result<(), Failure> 
         "These locks will be resolved."
     };
     confirm(Some(warning), cluster.options)?;
-    let resolved =
-        table.resolve_locks(&plan).await.map_err(|error| Failure::after_change(error.to_string()))?;
+    let resolved = table.resolve_locks(&plan).await.map_err(Failure::after_change)?;
     cluster.print_done(&format!("Resolved locks: {resolved} of {}.", plan.locks.len()))
 }
 
@@ -103,8 +103,8 @@ pub(super) async fn rebuild(cluster: &Cluster<'_>, lost: &[NodeId]) -> Result<()
     )?;
     let recovered = with_spinner("the groups are rebuilt", cluster.admin.unsafe_recover(&plan)).await;
     recovered.map_err(|error| match Failure::from(error) {
-        Failure { text, may_have_happened: true } => {
-            Failure::after_change(format!("{text}\nRun the command again."))
+        Failure { explanation, may_have_happened: true } => {
+            Failure::after_change(format!("{explanation}\nRun the command again."))
         }
         failure => failure,
     })?;
@@ -114,7 +114,7 @@ pub(super) async fn rebuild(cluster: &Cluster<'_>, lost: &[NodeId]) -> Result<()
 }
 
 async fn affected_locks(cluster: &Cluster<'_>, rebuilt: &[GroupId]) -> Result<Option<LockPlan>, String> {
-    let Some(table) = cluster.table().await.map_err(|failure| failure.text)? else { return Ok(None) };
+    let Some(table) = cluster.table().await.map_err(|failure| failure.explanation)? else { return Ok(None) };
     table.plan_lock_resolution(rebuilt).await.map(Some).map_err(|error| error.to_string())
 }
 

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use program::Explanation;
 use quorate::health::byte_size;
 use quorate_partitions::{PartitionReport, Report};
 use status_page::{GroupRow, HostRow, PartitionRow, PartitionTable, ReplicaRow};
@@ -45,11 +46,10 @@ fn select(
     report: &Report,
     filter: &Filter,
     key: Option<&[u8]>,
-) -> Result<(), String> {
+) -> Result<(), Explanation> {
     if let Some(host) = filter.host.filter(|host| report.host(*host).is_none()) {
-        return Err(format!(
-            "host {host} does not belong to the cluster; `quorate partitions` lists the hosts"
-        ));
+        return Err(Explanation::new(format!("host {host} does not belong to the cluster"))
+            .with_remedy("`quorate partitions` lists the hosts"));
     }
     let matches = |partition: &PartitionReport| {
         filter.host.is_none_or(|host| partition.group.replicas.iter().any(|replica| replica.host == host))

@@ -3,7 +3,6 @@
 mod admin;
 mod client;
 mod cluster_name;
-mod logging;
 mod options;
 mod recover;
 mod restore;
@@ -11,6 +10,8 @@ mod serve;
 
 use std::env;
 use std::process::ExitCode;
+
+use program::Explanation;
 
 use crate::console;
 use options::{Options, Subcommand};
@@ -22,17 +23,17 @@ use options::{Options, Subcommand};
 pub async fn run(program: &str) -> ExitCode {
     let mut options = Options::read(program, env::args_os()).unwrap_or_else(|error| error.exit());
     if let Some(member) = options.member_options() {
-        logging::init(member.log);
+        member.log.init();
     }
     cluster_name::resolve(&mut options).await;
     let outcome = match options.subcommand {
         None => serve::run_three(options).await,
         Some(Subcommand::Node(node)) => serve::run_one(node, false).await,
         Some(Subcommand::Join(node)) => serve::run_one(node, true).await,
-        Some(Subcommand::Admin(options)) => admin::run(&options).await,
-        Some(Subcommand::Client(options)) => client::run(options).await,
-        Some(Subcommand::UnsafelyRecover(options)) => recover::run(&options).await,
-        Some(Subcommand::Restore(options)) => restore::run(&options).await,
+        Some(Subcommand::Admin(options)) => admin::run(&options).await.map_err(Explanation::from),
+        Some(Subcommand::Client(options)) => client::run(options).await.map_err(Explanation::from),
+        Some(Subcommand::UnsafelyRecover(options)) => recover::run(&options).await.map_err(Explanation::from),
+        Some(Subcommand::Restore(options)) => restore::run(&options).await.map_err(Explanation::from),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

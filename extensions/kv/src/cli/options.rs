@@ -6,7 +6,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, CommandFactory, Parser};
-use program::{address, command_line, duration};
+use program::{Explanation, address, command_line, duration};
 use quorate::transport::Peers;
 
 use crate::cli::restore::Restore;
@@ -190,12 +190,12 @@ pub(crate) struct NodeOptions {
 
 impl NodeOptions {
     /// Returns the addresses from `--peer`. Validates them strictly, because they bootstrap the cluster. An error states the remedy.
-    pub(crate) fn members(&self, joins: bool) -> Result<Peers, String> {
+    pub(crate) fn members(&self, joins: bool) -> Result<Peers, Explanation> {
         let members = unique_peers(&self.peers, "--peer")?;
         if let Some(id) = self.id.filter(|id| !joins && members.address(*id).is_none()) {
-            return Err(format!(
-                "--peer does not name this member, {id}; list an initial member in its own --peer, and a member that was \
-                 added later starts with `kv join`"
+            return Err(Explanation::new(format!("--peer does not name this member, {id}")).with_remedy(
+                "list an initial member in its own --peer, and a member that was added later starts with \
+                 `kv join`",
             ));
         }
         Ok(members)
@@ -203,13 +203,14 @@ impl NodeOptions {
 }
 
 /// Converts the list of the command-line `option` to [`Peers`]. Fails if the list names a member twice.
-pub(crate) fn unique_peers(listed: &[Peer], option: &str) -> Result<Peers, String> {
+pub(crate) fn unique_peers(listed: &[Peer], option: &str) -> Result<Peers, Explanation> {
     let mut members = Peers::default();
     for Peer { id, address } in listed {
         if let Some(before) = members.address(*id) {
-            return Err(format!(
-                "{option} names member {id} twice, at {before} and at {address}; name each member once"
-            ));
+            return Err(Explanation::new(format!(
+                "{option} names member {id} twice, at {before} and at {address}"
+            ))
+            .with_remedy("name each member once"));
         }
         members.set(*id, address);
     }
@@ -274,7 +275,8 @@ mod tests {
             &["3=c:7000,1=a:7000", "2=b:7000"],
         ];
         for form in forms {
-            assert_eq!(node(1, form).and_then(|node| node.members(false)), Ok(all.clone()), "{form:?}");
+            let node = node(1, form).expect("each entry is valid");
+            assert_eq!(node.members(false), Ok(all.clone()), "{form:?}");
         }
     }
 
@@ -319,12 +321,14 @@ mod tests {
             let message = node(1, &[wrong]).expect_err(wrong);
             assert!(message.contains("such as 1"), "{wrong}: {message}");
         }
-        let twice = node(1, &["1=a:7000,2=b:7000,2=c:7000"]).and_then(|node| node.members(false));
+        let twice = node(1, &["1=a:7000,2=b:7000,2=c:7000"]).expect("each entry is valid").members(false);
         assert!(
-            twice.is_err_and(|message| message.contains("names member 2 twice, at b:7000 and at c:7000"))
+            twice.is_err_and(|error| error.cause.contains("names member 2 twice, at b:7000 and at c:7000"))
         );
         let others = node(4, &["1=a:7000,2=b:7000"]).expect("each entry is valid");
-        assert!(others.members(false).is_err_and(|message| message.contains("does not name this member, 4")));
+        assert!(
+            others.members(false).is_err_and(|error| error.cause.contains("does not name this member, 4"))
+        );
         assert!(others.members(true).is_ok(), "a member that joins is in no list yet");
     }
 }

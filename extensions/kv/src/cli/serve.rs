@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use program::Explanation;
 use quorate::runtime::Role;
 use quorate::transport::Peers;
 use quorate::{Status, Tcp};
@@ -17,7 +18,7 @@ use crate::member::waiting::Waiting;
 use crate::member::{ClientAuthentication, Member, Running};
 
 /// Runs a cluster of 3 members in this process. The members communicate over TCP.
-pub(crate) async fn run_three(options: Options) -> Result<(), String> {
+pub(crate) async fn run_three(options: Options) -> Result<(), Explanation> {
     console::print(format_args!("data in {}", options.data.display()));
     let first_ports = [
         ("--port", Some(options.port)),
@@ -63,7 +64,7 @@ pub(crate) async fn run_three(options: Options) -> Result<(), String> {
     if let Some(port) = options.http_port {
         console::print(format_args!("status pages: http://localhost:{port} and the two ports after it"));
     }
-    let leader = running[0].node.wait_for_leader().await.map_err(|error| error.to_string())?;
+    let leader = running[0].node.wait_for_leader().await?;
     let has_leader = running[0].node.status().role != Role::Peer;
     let leader_text =
         if has_leader { format!("node {leader} leads") } else { "the engine has no leader".to_owned() };
@@ -86,13 +87,12 @@ fn http_of(id: u64, first_port: Option<u16>) -> Http {
 }
 
 /// Runs a single member: an initial member or, if `joins` is set, a member that waits to be added.
-pub(crate) async fn run_one(options: NodeOptions, joins: bool) -> Result<(), String> {
-    let with_node_id =
-        |message: String| options.id.map_or(message.clone(), |id| format!("node {id}: {message}"));
-    let credentials = options.credentials.load().map_err(with_node_id)?;
-    let clients = ClientAuthentication::load(&options.common, &credentials).map_err(with_node_id)?;
+pub(crate) async fn run_one(options: NodeOptions, joins: bool) -> Result<(), Explanation> {
+    let credentials = options.credentials.load().map_err(|error| of_node(options.id, error))?;
+    let clients = ClientAuthentication::load(&options.common, &credentials)
+        .map_err(|error| of_node(options.id, error))?;
     credentials.reloader.reload_on_sighup()?;
-    check_distinct(listen_addresses(&options)).await.map_err(with_node_id)?;
+    check_distinct(listen_addresses(&options)).await.map_err(|error| of_node(options.id, error))?;
     let peer_listener = Tcp::listen(&options.peer_listen).await.map_err(|error| error.to_string())?;
     let mut termination = Termination::new()?;
     let (waiting, listen) =
@@ -104,7 +104,7 @@ pub(crate) async fn run_one(options: NodeOptions, joins: bool) -> Result<(), Str
     let (id, peers, members, joins) = if let Some((_, assignment)) = &discovered {
         (assignment.node, assignment.peers.clone().into(), assignment.members.clone(), assignment.joins)
     } else {
-        let peers = options.members(joins).map_err(with_node_id)?;
+        let peers = options.members(joins).map_err(|error| of_node(options.id, error))?;
         let members = peers.iter().map(|(id, _)| id).collect();
         (options.id.unwrap_or_default().into(), peers, members, joins)
     };
@@ -156,12 +156,21 @@ pub(crate) async fn run_one(options: NodeOptions, joins: bool) -> Result<(), Str
     run_until_stopped(vec![running], stop, prepared).await
 }
 
+/// Puts the member's ID in front of `error`. With discovery, the ID may not be known yet.
+fn of_node(id: Option<u64>, error: impl Into<Explanation>) -> Explanation {
+    let error: Explanation = error.into();
+    match id {
+        Some(id) => error.with_context(format!("node {id}")),
+        None => error,
+    }
+}
+
 /// Opens the listeners that explain a wait for discovery. A member with a member list does not wait.
 async fn open_waiting(
     options: &NodeOptions,
     credentials: &LoadedCredentials,
     clients: &ClientAuthentication,
-) -> Result<Waiting, String> {
+) -> Result<Waiting, Explanation> {
     if options.discovery.seeds.is_empty() {
         return Ok(Waiting::default());
     }
@@ -232,7 +241,7 @@ async fn run_until_stopped(
     running: Vec<Running>,
     stop: watch::Sender<bool>,
     terminated: impl Future<Output = ()>,
-) -> Result<(), String> {
+) -> Result<(), Explanation> {
     let mut stopping = stop.subscribe();
     tokio::select! {
         () = terminated => {}

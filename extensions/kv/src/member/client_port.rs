@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use program::Explanation;
 use quorate::client::{ClientAccess, Permission, Secret};
 use quorate::config::ClientListenerConfig;
 use quorate::{ClientListener, Node};
@@ -41,7 +42,7 @@ impl ClientSecrets {
             (Permission::Write, "--client-secret-file", &self.client_secret_file),
             (Permission::Administer, "--client-admin-secret-file", &self.client_admin_secret_file),
         ];
-        let mut access = ClientAccess::default();
+        let mut access = ClientAccess::default().secret_option("--client-secret-file");
         for (permission, option, file) in files {
             let Some(file) = file else {
                 access = access.credential_name(
@@ -66,11 +67,10 @@ pub(crate) async fn open(
     node: Node<Store>,
     limits: &Limits,
     access: ClientAccess,
-) -> Result<ClientListener, String> {
+) -> Result<ClientListener, Explanation> {
     let config = ClientListenerConfig::default().connections_max(limits.connections_max);
     config.open_with_access(address, node, access).await.map_err(|error| {
-        format!(
-            "cannot accept clients on {address}: {error}; name a free address of this machine with --client-listen"
-        )
+        Explanation::new(format!("cannot accept clients on {address}: {error}"))
+            .with_remedy("name a free address of this machine with --client-listen")
     })
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
+use program::Explanation;
 use quorate_discovery::{Assignment, Discovery, DiscoveryConfig};
 
 use crate::console;
@@ -57,14 +58,13 @@ impl DiscoveryOptions {
         directory: &Path,
         credentials: &LoadedCredentials,
         waiting: &Waiting,
-    ) -> Result<Option<(Discovery, Assignment)>, String> {
+    ) -> Result<Option<(Discovery, Assignment)>, Explanation> {
         if self.seeds.is_empty() {
             return Ok(None);
         }
         if credentials.are_required() && credentials.secret.is_none() {
-            return Err(
-                "certificates do not protect the gossip of --seeds; set --secret-file, too".to_owned()
-            );
+            return Err(Explanation::new("certificates do not protect the gossip of --seeds")
+                .with_remedy("set --secret-file, too"));
         }
         let replace_after = self.replace_after.map(Duration::from_secs);
         let config =

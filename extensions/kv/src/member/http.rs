@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use clap::{ArgGroup, Args};
+use program::Explanation;
 use quorate::{Node, NodeId};
 use quorate_discovery::Discovery;
 use status_page::{MetricsText, PagePassword, PageTls, StatusPage, StatusPageConfig};
@@ -47,7 +48,7 @@ impl Http {
         node: Node<Store>,
         passwords: Passwords,
         tls: Option<ListenerTls>,
-    ) -> Result<Vec<StatusPage>, String> {
+    ) -> Result<Vec<StatusPage>, Explanation> {
         let metrics =
             self.discovery.clone().map(|discovery| MetricsText::new(move || discovery.metrics_text()));
         let mut pages = Vec::new();
@@ -74,13 +75,15 @@ impl Http {
         let config = StatusPageConfig::default()
             .hosts(self.hosts.clone())
             .password(requires_password.then_some(password))
+            .password_option(Some("--requirepass-file".to_owned()))
             .pages(self.pages.clone());
         let listeners = [(&self.address, None), (&self.https, tls.map(page_tls))].into_iter();
         listeners.filter_map(|(address, tls)| Some((address.clone()?, config.clone().tls(tls)))).collect()
     }
 
-    pub(crate) fn open_error(address: &str, error: &io::Error) -> String {
-        format!("cannot show a status page on {address}: {error}; see --http and --https")
+    pub(crate) fn open_error(address: &str, error: &io::Error) -> Explanation {
+        Explanation::new(format!("cannot show a status page on {address}: {error}"))
+            .with_remedy("see --http and --https")
     }
 }
 

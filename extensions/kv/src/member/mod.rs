@@ -8,13 +8,13 @@ pub(crate) mod ports;
 pub(crate) mod waiting;
 
 use std::error::Error;
-use std::fmt::Display;
 use std::io;
 use std::mem;
 use std::path::PathBuf;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use program::Explanation;
 use quorate::client::ClientAccess;
 use quorate::transport::{Peers, TcpListener as PeerListener};
 use quorate::{FileLog, Node, NodeId, StartError};
@@ -81,7 +81,7 @@ impl ClientAuthentication {
 /// A handle to a started member.
 pub(crate) struct Running {
     pub node: Node<Store>,
-    thread: JoinHandle<Result<(), String>>,
+    thread: JoinHandle<Result<(), Explanation>>,
 }
 
 /// The backlog of `listen`: the number of connections that the system queues until they are accepted.
@@ -102,23 +102,24 @@ impl Member {
     /// Starts the member, and returns once it serves clients. An error states the cause and the remedy.
     ///
     /// The member stops when `stop` is set. A member that fails sets `stop`, so that a cluster in a single process stops as a whole.
-    pub(crate) async fn start(self, stop: watch::Sender<bool>) -> Result<Running, String> {
+    pub(crate) async fn start(self, stop: watch::Sender<bool>) -> Result<Running, Explanation> {
         let id = self.id;
-        let message = move |error: &dyn Display| format!("node {id}: {error}");
+        let message =
+            move |error: &(dyn Error + 'static)| Explanation::of(error).with_context(format!("node {id}"));
         let runtime = runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| message(&error))?;
         let (serving, served) = oneshot::channel();
         let run = move || {
             let stopping = StopOnDrop(stop);
-            runtime.block_on(self.run(serving, &stopping.0)).map_err(|error| message(&error))
+            runtime.block_on(self.run(serving, &stopping.0)).map_err(|error| message(&*error))
         };
         let thread = thread::Builder::new().name(format!("node-{id}")).spawn(run);
         let thread = thread.map_err(|error| message(&error))?;
         match served.await {
             Ok(node) => Ok(Running { node, thread }),
-            Err(_) => Err(join(thread)
-                .err()
-                .unwrap_or_else(|| message(&"the member was stopped before it served clients"))),
+            Err(_) => Err(join(thread).err().unwrap_or_else(|| {
+                message(&Explanation::new("the member was stopped before it served clients"))
+            })),
         }
     }
 
@@ -192,7 +193,7 @@ impl Member {
     /// # Errors
     /// If clients need a password or secret on some port while another port is open. That includes the peer port, where a client could
     /// impersonate a member. If clients need neither, as in version 0.1.0, an open port causes only a warning.
-    fn check_open_ports(&self, requires_password: bool) -> Result<(), String> {
+    fn check_open_ports(&self, requires_password: bool) -> Result<(), Explanation> {
         let requires_secret = self.common.client_secrets.are_required();
         let peers = self.peer_listener.local_addr().to_string();
         let open_password_port = |address| open_port(address, requires_password, "--requirepass-file");
@@ -211,10 +212,10 @@ impl Member {
         if let Some((address, option)) = open.first().or(library_ports.first())
             && (requires_password || requires_secret)
         {
-            return Err(format!(
-                "{address} would be open to anybody, although clients need a password or secret elsewhere; set {option}, too, or \
-                 listen on 127.0.0.1 there"
-            ));
+            return Err(Explanation::new(format!(
+                "{address} would be open to anybody, although clients need a password or secret elsewhere"
+            ))
+            .with_remedy(format!("set {option}, too, or listen on 127.0.0.1 there")));
         }
         let (addresses, mut options): (Vec<_>, Vec<_>) = open.into_iter().unzip();
         options.dedup();
@@ -265,13 +266,13 @@ impl Member {
 
 impl Running {
     /// Waits until the member has stopped. Returns the cause if the member failed.
-    pub(crate) fn join(self) -> Result<(), String> {
+    pub(crate) fn join(self) -> Result<(), Explanation> {
         join(self.thread)
     }
 }
 
-fn join(thread: JoinHandle<Result<(), String>>) -> Result<(), String> {
-    thread.join().unwrap_or_else(|_| Err("a node's thread has panicked".into()))
+fn join(thread: JoinHandle<Result<(), Explanation>>) -> Result<(), Explanation> {
+    thread.join().unwrap_or_else(|_| Err(Explanation::new("a node's thread has panicked")))
 }
 
 /// Returns `address` and the `option` that secures it, if other machines can reach the address without authentication.
@@ -285,22 +286,21 @@ fn open_port<'a>(
 }
 
 /// Binds the address for clients without listening on it, because no client can be served before the node runs.
-async fn reserve(address: &str) -> Result<TcpSocket, String> {
+async fn reserve(address: &str) -> Result<TcpSocket, Explanation> {
     bind(address).await.map_err(|error| listen_error(address, &error))
 }
 
 /// Listens on a reserved socket. Another listener may have taken the address meanwhile.
-fn listen(socket: TcpSocket) -> Result<TcpListener, String> {
+fn listen(socket: TcpSocket) -> Result<TcpListener, Explanation> {
     let address = socket.local_addr().map_err(|error| error.to_string())?;
     socket.listen(LISTEN_BACKLOG).map_err(|error| listen_error(&address.to_string(), &error))
 }
 
-fn listen_error(address: &str, error: &io::Error) -> String {
+fn listen_error(address: &str, error: &io::Error) -> Explanation {
     match error.kind() {
-        io::ErrorKind::AddrInUse => {
-            format!("{address} is in use; stop the other process, or serve clients elsewhere")
-        }
-        _ => format!("cannot serve clients on {address}: {error}"),
+        io::ErrorKind::AddrInUse => Explanation::new(format!("{address} is in use"))
+            .with_remedy("stop the other process, or serve clients elsewhere"),
+        _ => format!("cannot serve clients on {address}: {error}").into(),
     }
 }
 

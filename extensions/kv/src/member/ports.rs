@@ -2,12 +2,13 @@
 
 use std::net::SocketAddr;
 
+use program::Explanation;
 use tokio::net::lookup_host;
 
 /// Fails if 2 of the `listeners` cannot both be open. Each listener is an option and its address. The error names both options.
 pub(crate) async fn check_distinct(
     listeners: impl IntoIterator<Item = (&str, String)>,
-) -> Result<(), String> {
+) -> Result<(), Explanation> {
     let mut seen: Vec<(&str, SocketAddr)> = Vec::new();
     for (option, address) in listeners {
         // The listener itself reports an address that does not resolve.
@@ -15,9 +16,10 @@ pub(crate) async fn check_distinct(
             continue;
         };
         if let Some((other, taken)) = seen.iter().find(|(_, taken)| overlap(*taken, address)) {
-            return Err(format!(
-                "{option} {address} and {other} {taken} use the same port; give each option its own port"
-            ));
+            return Err(Explanation::new(format!(
+                "{option} {address} and {other} {taken} use the same port"
+            ))
+            .with_remedy("give each option its own port"));
         }
         seen.push((option, address));
     }
@@ -44,7 +46,7 @@ mod tests {
             check_distinct([("--listen", listen.to_owned()), ("--http", http.to_owned())]).await
         };
         let error = check("127.0.0.1:6379", "127.0.0.1:6379").await.unwrap_err();
-        assert!(error.starts_with("--http 127.0.0.1:6379 and --listen 127.0.0.1:6379"), "{error}");
+        assert!(error.cause.starts_with("--http 127.0.0.1:6379 and --listen 127.0.0.1:6379"), "{error}");
         assert_eq!(check("0.0.0.0:6379", "127.0.0.1:6379").await.is_err(), cfg!(target_os = "linux"));
         for (listen, http) in
             [("127.0.0.1:1", "127.0.0.2:1"), ("0.0.0.0:0", "0.0.0.0:0"), ("0.0.0.0:1", "[::1]:1")]

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use program::Explanation;
 use quorate::client::WaitingListener;
 use quorate_discovery::Discovery;
 use status_page::{MetricsText, StatusPage};
@@ -28,7 +29,7 @@ impl Waiting {
         client_listen: Option<&str>,
         credentials: &LoadedCredentials,
         clients: &ClientAuthentication,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, Explanation> {
         let mut waiting = Self::default();
         let discovery = waiting.discovery.clone();
         let reason = move || match discovery.get().map(Discovery::waiting_for) {
@@ -50,10 +51,10 @@ impl Waiting {
             let listener = TcpListener::bind(address).await;
             let clients =
                 listener.and_then(|listener| WaitingListener::serve(listener, cluster, access, reason));
-            waiting.clients = Some(
-                clients
-                    .map_err(|error| format!("cannot listen on {address}: {error}; see --client-listen"))?,
-            );
+            waiting.clients = Some(clients.map_err(|error| {
+                Explanation::new(format!("cannot listen on {address}: {error}"))
+                    .with_remedy("see --client-listen")
+            })?);
         }
         Ok(waiting)
     }

@@ -5,6 +5,7 @@
 use std::fmt::Write;
 
 use quorate::admin::Membership;
+use quorate::internal::ForcibleRefusal;
 use quorate::machine::Index;
 use quorate::runtime::{ClusterId, Role};
 use quorate::transport::ConnectionState;
@@ -95,9 +96,6 @@ pub(crate) fn parse(words: &Words<'_>) -> Parsed {
     }))
 }
 
-/// The end of the node's error for a removal that would lose the quorum. kv appends its own command for forcing the removal.
-const CAN_FORCE: &str = "can force it";
-
 fn address_of(text: &str) -> Result<String, Reply> {
     let is_address = text.rsplit_once(':').is_some_and(|(host, port)| {
         !host.is_empty() && port.parse::<u16>().is_ok() && text.len() <= Membership::ADDRESS_BYTES_MAX
@@ -124,7 +122,7 @@ pub(crate) async fn execute(node: Node<Store>, request: AdminRequest) -> Reply {
         AdminRequest::Promote { id } => node.promote(id).await,
         AdminRequest::Remove { id, force: true } => node.force_remove(id).await,
         AdminRequest::Remove { id, .. } => match node.remove(id).await {
-            Err(Error::Refused { reason }) if reason.ends_with(CAN_FORCE) => {
+            Err(Error::Refused { reason }) if ForcibleRefusal::from_text(&reason).is_some() => {
                 return Reply::error(format!(
                     "ERR {reason}: ADMIN REMOVE {id} FORCE, or kv admin remove {id} --force; it did not happen"
                 ));

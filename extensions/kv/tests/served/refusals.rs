@@ -24,7 +24,8 @@ fn directory_in_use_prevents_start() {
     second.args(["--listen", &format!("127.0.0.1:{client}"), "--peer-listen", &format!("127.0.0.1:{peers}")]);
     let output = refused(&mut second);
     assert!(
-        output.contains("is in use by another process; stop that one, or choose another directory"),
+        output
+            .contains("is in use by another process\nkv: remedy: stop that one, or choose another directory"),
         "{output}"
     );
 }
@@ -37,7 +38,7 @@ fn log_of_other_node_prevents_start() {
     let mut wrong = cluster.command(2);
     wrong.arg("--data").arg(cluster.data(1));
     let output = refused(&mut wrong);
-    assert!(output.contains("belongs to node 1, not 2; "), "{output}");
+    assert!(output.contains("belongs to node 1, not 2\nkv: remedy: "), "{output}");
 }
 
 #[test]
@@ -45,7 +46,7 @@ fn log_of_other_cluster_prevents_start() {
     let mut cluster = Cluster::start();
     cluster.kill(1);
     let output = refused(cluster.command(1).args(["--cluster", "other"]));
-    assert!(output.contains("belongs to cluster kv, not other; "), "{output}");
+    assert!(output.contains("belongs to cluster kv, not other\nkv: remedy: "), "{output}");
 }
 
 #[test]
@@ -111,5 +112,8 @@ fn listen_address_in_use_prevents_start() {
     cluster.kill(1);
     let taken = cluster.address(2, "redis");
     let output = refused(cluster.command(1).args(["--listen", &taken]));
-    assert!(output.contains("is in use; stop the other process, or serve clients elsewhere"), "{output}");
+    assert!(
+        output.contains("is in use\nkv: remedy: stop the other process, or serve clients elsewhere"),
+        "{output}"
+    );
 }

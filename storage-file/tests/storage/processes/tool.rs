@@ -5,6 +5,7 @@ use std::process::{Command, Output};
 use std::time::SystemTime;
 
 use bytes::Bytes;
+use consensus_api::internal::{Explain, Explanation};
 use consensus_api::{Generation, Index, LogStorage, Membership, NodeId, Op, SnapshotMark, WriteSeq};
 use serde_json::Value;
 
@@ -147,11 +148,17 @@ fn start_error(directory: &Path) -> String {
     open_at(directory, log_config()).unwrap_err().to_string()
 }
 
+/// Returns the lines that the tool prints for the error of a node that starts in `directory`.
+fn exit_message_like_start(directory: &Path) -> String {
+    let Explanation { cause, remedy, .. } = open_at(directory, log_config()).unwrap_err().explain();
+    format!("quorate-log: {cause}\nquorate-log: remedy: {}\n", remedy.unwrap())
+}
+
 /// Asserts that the tool rejects the log with the same message as a starting node, and that the message contains `words`.
 fn assert_rejected_like_start(directory: &Path, words: &str) {
     let message = refusal(&["verify"], directory);
     assert!(message.contains(words), "{message}");
-    assert_eq!(message, format!("quorate-log: {}\n", start_error(directory)));
+    assert_eq!(message, exit_message_like_start(directory));
 }
 
 /// Applies `change` to the version field of each header at the offsets `headers`, and fixes the checksum over its first `covered` bytes.
@@ -229,14 +236,14 @@ fn verify_unsupported_version_names_the_version() {
     change_version(&identity, &[0], usize::MAX, |version| version[0] = 3);
     assert_rejected_like_start(
         directory.path(),
-        "IDENTITY has format version 3; this program reads up to 2, use a newer one",
+        "IDENTITY has format version 3\nquorate-log: remedy: this program reads up to 2, use a newer one",
     );
     let (directory, _) = written_log();
     let segment = directory.path().join("0000000000000002.wal");
     change_version(&segment, &[0, 2048], 88, |versions| versions.copy_from_slice(&[1, 0, 1, 0]));
     assert_rejected_like_start(
         directory.path(),
-        "has format version 1; this program reads version 2 and later",
+        "has format version 1\nquorate-log: remedy: this program reads version 2 and later",
     );
 }
 
@@ -246,7 +253,7 @@ fn inspect_damaged_log_shows_offset_and_cause() {
     flip_byte(&directory.path().join("0000000000000002.wal"), 4240);
     for arguments in [&["inspect"][..], &["inspect", "--batches"]] {
         let message = refusal(arguments, directory.path());
-        assert_eq!(message, format!("quorate-log: {}\n", start_error(directory.path())));
+        assert_eq!(message, exit_message_like_start(directory.path()));
     }
     // The segments after the damage are still shown.
     let shown = text(&run(&["inspect", "--batches"], directory.path()).stdout);
