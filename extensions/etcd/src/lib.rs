@@ -53,8 +53,10 @@ pub mod wire;
 pub use accounts::{Access, AccountChange, AccountRefusal, Caller, Hidden};
 #[doc(hidden)]
 pub use compat::Offer;
-pub use config::ServerConfig;
+#[doc(hidden)]
+#[allow(deprecated, reason = "a released name")]
 pub use compat::hex_ids::ids_in_hex;
+pub use config::ServerConfig;
 pub use member::{VERSION, member_id};
 pub use metrics::Meters;
 pub use server::{PeerTls, PeerTlsConfig, PortServices, Protocols, Retention, Server, Tls, TlsConfig};

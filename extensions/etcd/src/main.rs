@@ -19,6 +19,7 @@ use std::sync::mpsc;
 use std::thread;
 
 use flags::{Action, RestoreFlags, Settings};
+use program::{Explanation, LogFormat};
 use tokio::runtime::Runtime;
 
 /// File descriptors that a member reserves for its log, its snapshots and its peers.
@@ -27,21 +28,23 @@ const RESERVED_FILES: usize = 150;
 const CONNECTIONS_MIN: usize = 16;
 
 fn main() -> ExitCode {
+    // `etcdctl` shows and takes member IDs in this form.
+    consensus_api::internal::show_node_ids_in_hexadecimal();
     match parse_and_run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(problem) => {
-            // The log exists once a member has been started.
-            if tracing::enabled!(tracing::Level::ERROR) {
+            // All lines of a JSON log must parse.
+            if LogFormat::installed() == Some(LogFormat::Json) && tracing::enabled!(tracing::Level::ERROR) {
                 tracing::error!("{problem}");
             } else {
-                eprintln!("quorate-etcd: {}", program::escaped(&problem));
+                program::print_error("quorate-etcd", &problem);
             }
             ExitCode::FAILURE
         }
     }
 }
 
-fn parse_and_run() -> Result<(), String> {
+fn parse_and_run() -> Result<(), Explanation> {
     let environment = std::env::vars_os().filter_map(|(name, value)| {
         Some((name.into_string().ok()?, value.into_string().ok()?)) // etcd's variables are UTF-8
     });
@@ -57,7 +60,7 @@ fn parse_and_run() -> Result<(), String> {
         }
         Action::Local(flags) => (flags.clone(), Settings::local(&flags)?),
     };
-    flags.logging()?.rewrite(quorate_etcd::ids_in_hex).init();
+    flags.logging()?.init();
     let of_settings = members.iter().take(1).flat_map(|member| &member.warnings);
     flags.warnings.iter().chain(of_settings).for_each(|warning| tracing::warn!("{warning}"));
     limit_connections(&mut members);
@@ -75,12 +78,12 @@ fn limit_connections(members: &mut [Settings]) {
     }
 }
 
-fn runtime() -> Result<Runtime, String> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())
+fn runtime() -> Result<Runtime, Explanation> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Explanation::new)
 }
 
 /// Runs each member on its own thread, until all have stopped or any has failed.
-fn run_all(members: Vec<Settings>) -> Result<(), String> {
+fn run_all(members: Vec<Settings>) -> Result<(), Explanation> {
     let members = match <[_; 1]>::try_from(members) {
         // Use the main thread: on other threads, glibc extends the heap with a system call for each page.
         Ok([only]) => return runtime()?.block_on(run::run(only)),

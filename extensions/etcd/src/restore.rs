@@ -6,6 +6,7 @@ use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use program::Explanation;
 use quorate::admin::EngineKind;
 use quorate::backup::{BackupInfo, OpenBackup, write_backup};
 use quorate::offline::{self, NewMember, check_empty};
@@ -20,7 +21,7 @@ use crate::wal_directory;
 ///
 /// # Errors
 /// A message that describes the fault in the snapshot or the flags. The directory is left as it was.
-pub async fn restore(file: &Path, settings: &Settings, flags: RestoreFlags) -> Result<(), String> {
+pub async fn restore(file: &Path, settings: &Settings, flags: RestoreFlags) -> Result<(), Explanation> {
     let (data, existed) = (&settings.data, settings.data.exists());
     let directory = DataDirectory::open(data, &settings.log)?;
     check_empty(data).map_err(|error| format!("--data-dir: {error}"))?;
@@ -49,7 +50,7 @@ struct Restore<'a> {
 }
 
 impl Restore<'_> {
-    async fn run(&self) -> Result<(), String> {
+    async fn run(&self) -> Result<(), Explanation> {
         self.convert()?;
         if self.flags.revision_bump > 0 {
             self.bump_revision().await?;
@@ -58,7 +59,7 @@ impl Restore<'_> {
         self.directory.save_origin(&origin)?;
         wal_directory::check(&self.settings.data, &self.settings.log)?;
         fs::remove_file(self.directory.restoring()).map_err(|error| self.write_error(&error))?;
-        self.directory.sync()
+        Ok(self.directory.sync()?)
     }
 
     /// Converts the snapshot into the backup.

@@ -1,10 +1,10 @@
 //! Runs a member until a signal stops it.
 
-use std::fmt::Display;
 use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::join;
+use program::Explanation;
 use quorate_etcd::{Server, State};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
@@ -22,33 +22,33 @@ const ANNOUNCE_BACKOFF: Duration = Duration::from_millis(200);
 ///
 /// # Errors
 /// A message that says why the member could not start, or why it stopped.
-pub async fn run(settings: Settings) -> Result<(), String> {
-    let name = settings.announcement.name.clone();
-    let with_name = |error: &dyn Display| format!("member {name}: {error}");
-    let client_ports = ClientPorts::open(&settings).await.map_err(|error| with_name(&error))?;
-    let mut stop = pin!(stop_signal().map_err(|error| with_name(&error))?);
-    let mut peer_ports = PeerPorts::open(&settings).await.map_err(|error| with_name(&error))?;
+pub async fn run(settings: Settings) -> Result<(), Explanation> {
+    let outcome = run_member(&settings).await;
+    outcome.map_err(|error| error.with_context(format!("member {}", settings.announcement.name)))
+}
+
+async fn run_member(settings: &Settings) -> Result<(), Explanation> {
+    let name = &settings.announcement.name;
+    let client_ports = ClientPorts::open(settings).await?;
+    let mut stop = pin!(stop_signal().map_err(Explanation::new)?);
+    let mut peer_ports = PeerPorts::open(settings).await?;
     let mut lifecycle = tokio::select! {
-        prepared = Lifecycle::prepare(&settings, peer_ports.tls.clone(), peer_ports.secret.clone()) => {
-            prepared.map_err(|error| with_name(&error))?
-        }
+        prepared = Lifecycle::prepare(settings, peer_ports.tls.clone(), peer_ports.secret.clone()) => prepared?,
         () = &mut stop => return Ok(()),
     };
     peer_ports.connections = lifecycle.divert_roster_queries(peer_ports.connections);
     let (id, members) = (lifecycle.origin().id, &lifecycle.origin().members);
-    let (transport, credentials) =
-        peer_ports.transport(&settings, id, members).map_err(|error| with_name(&error))?;
+    let (transport, credentials) = peer_ports.transport(settings, id, members).map_err(Explanation::new)?;
     let state = State::default();
     let watches = state.watches();
-    let node = lifecycle.start_node(state, transport).map_err(|error| with_name(&error))?;
-    let server =
-        Server::with_config(node.clone(), watches, &settings.server).map_err(|error| with_name(&error))?;
+    let node = lifecycle.start_node(state, transport)?;
+    let server = Server::with_config(node.clone(), watches, &settings.server).map_err(Explanation::new)?;
     let removed = lifecycle.monitor(&node, &server);
     credentials.keep_current(&node);
     settings.retention.into_iter().for_each(|retention| server.retain(retention));
 
     let serve = async {
-        let mut ports = client_ports.serve(&server, &node, &settings);
+        let mut ports = client_ports.serve(&server, &node, settings);
         while let Err(status) = server.announce(settings.announcement.clone()).await {
             tracing::debug!("the cluster is not available yet: {}", status.message());
             if node.status().stopped.is_some() {
@@ -67,8 +67,8 @@ pub async fn run(settings: Settings) -> Result<(), String> {
     let mut serve = pin!(serve);
     tokio::select! {
         // `serve` ends only when the node stops.
-        () = &mut serve => return Err(with_name(&node.status().stopped.unwrap_or_default())),
-        removed = removed => removed.map_err(|error| with_name(&error))?,
+        () = &mut serve => return Err(Explanation::new(node.status().stopped.unwrap_or_default())),
+        removed = removed => removed?,
         () = stop => {}
     }
     // Keep serving until the clients have received their pending responses.

@@ -5,6 +5,8 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
+use program::Explanation;
+
 /// The file in the data directory that names the log's directory, if that is elsewhere.
 const RECORD: &str = "wal-dir";
 
@@ -12,7 +14,7 @@ const RECORD: &str = "wal-dir";
 ///
 /// # Errors
 /// A message that says where the log was, and how to move it.
-pub fn check(data: &Path, log: &Path) -> Result<(), String> {
+pub fn check(data: &Path, log: &Path) -> Result<(), Explanation> {
     let (record, inside) = (data.join(RECORD), data.join("log"));
     let problem = |error: io::Error| format!("{}: {error}", record.display());
     let previous = match fs::read_to_string(&record) {
@@ -20,22 +22,26 @@ pub fn check(data: &Path, log: &Path) -> Result<(), String> {
         Err(error) if error.kind() == ErrorKind::NotFound => {
             inside.exists().then(|| inside.display().to_string())
         }
-        Err(error) => return Err(problem(error)),
+        Err(error) => return Err(problem(error).into()),
     };
     if let Some(previous) = previous.as_ref().filter(|_| !log.exists()) {
-        return Err(format!(
-            "the log of this member was in {previous}, and {} does not exist; mount its disk, correct --wal-dir, or move the log there",
-            log.display()
-        ));
+        let cause = format!("the log of this member was in {previous}, and {} does not exist", log.display());
+        return Err(
+            Explanation::new(cause).with_remedy("mount its disk, correct --wal-dir, or move the log there")
+        );
     }
     if inside.exists() && fs::canonicalize(&inside).ok() != fs::canonicalize(log).ok() {
-        return Err(format!(
-            "{} and {} both exist; correct --wal-dir, or remove the stale log",
-            inside.display(),
-            log.display()
-        ));
+        let cause = format!("{} and {} both exist", inside.display(), log.display());
+        return Err(Explanation::new(cause).with_remedy("correct --wal-dir, or remove the stale log"));
     }
-    if log == inside {
+    Ok(update_record(data, log, previous)?)
+}
+
+/// Records `log` if it is outside of `data`, and otherwise removes the record. `previous` is the former place of the log.
+fn update_record(data: &Path, log: &Path, previous: Option<String>) -> Result<(), String> {
+    let record = data.join(RECORD);
+    let problem = |error: io::Error| format!("{}: {error}", record.display());
+    if log == data.join("log") {
         return if record.exists() { fs::remove_file(&record).map_err(problem) } else { Ok(()) };
     }
     let path = log.display().to_string();
@@ -62,12 +68,12 @@ mod tests {
         check(data, &inside).unwrap();
         fs::create_dir(&inside).unwrap();
         for (from, to) in [(&inside, &outside), (&outside, &inside)] {
-            assert!(check(data, to).unwrap_err().contains(&format!("was in {}", from.display())));
+            assert!(check(data, to).unwrap_err().cause.contains(&format!("was in {}", from.display())));
             fs::rename(from, to).unwrap();
             check(data, to).unwrap();
             check(data, to).unwrap();
         }
         fs::create_dir(&outside).unwrap();
-        assert!(check(data, &outside).unwrap_err().contains("both exist"));
+        assert!(check(data, &outside).unwrap_err().cause.contains("both exist"));
     }
 }

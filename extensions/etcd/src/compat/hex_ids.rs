@@ -1,4 +1,4 @@
-//! [`ids_in_hex`]: rewrites the library's decimal member IDs to the hexadecimal form that `etcdctl` shows and takes.
+//! [`ids_in_hex`]: a released function that guesses the member IDs in a finished text. Nothing in this crate uses it.
 
 use std::fmt::Write;
 
@@ -7,6 +7,7 @@ use std::fmt::Write;
 const DIGITS_MIN: usize = 17;
 
 /// Replaces each member ID in a message or a log line by its hexadecimal form. In a JSON line, a number becomes a string.
+#[deprecated(note = "it also changes long numbers that are no IDs; format an ID with `{:x}` and `NodeId::0`")]
 pub fn ids_in_hex(text: String) -> String {
     let is_word = |letter: char| letter.is_alphanumeric() || matches!(letter, '_' | '-' | '/');
     let (mut rewritten, mut copied, mut start) = (String::new(), 0, 0);
@@ -36,6 +37,7 @@ fn parse_id(digits: &str) -> Option<u64> {
 }
 
 #[cfg(test)]
+#[allow(deprecated, reason = "the tests of the released function")]
 mod tests {
     use proptest::prelude::*;
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::slice;
 
+use program::Explanation;
 use yaml_rust2::{Yaml, YamlLoader};
 
 use super::table::{self, Entry};
@@ -43,15 +44,17 @@ const SECTIONS: [(&str, &[(&str, &str)]); 4] = [
 
 impl Flags {
     /// Sets the flags that the file at `path` has.
-    pub(super) fn read_file(&mut self, path: &str) -> Result<(), String> {
+    pub(super) fn read_file(&mut self, path: &str) -> Result<(), Explanation> {
         let bytes = std::fs::read(path).map_err(|error| format!("--config-file={path}: {error}"))?;
-        let text = credentials::saved::text(&bytes)
-            .ok_or_else(|| format!("--config-file={path}: the file is not text; save it as UTF-8"))?;
+        let text = credentials::saved::text(&bytes).ok_or_else(|| {
+            Explanation::new(format!("--config-file={path}: the file is not text"))
+                .with_remedy("save it as UTF-8")
+        })?;
         self.read_yaml(&text, path)
     }
 
     /// Sets the flags in `text`, which is YAML or JSON. Messages name the file `path`.
-    pub(super) fn read_yaml(&mut self, text: &str, path: &str) -> Result<(), String> {
+    pub(super) fn read_yaml(&mut self, text: &str, path: &str) -> Result<(), Explanation> {
         let documents =
             YamlLoader::load_from_str(text).map_err(|error| format!("{path} is not valid YAML: {error}"))?;
         for (key, value) in pairs(documents.first().unwrap_or(&Yaml::Null), path)? {
@@ -73,7 +76,12 @@ impl Flags {
         Ok(())
     }
 
-    fn set_key(&mut self, entry: Option<&'static Entry>, value: &Yaml, place: &str) -> Result<(), String> {
+    fn set_key(
+        &mut self,
+        entry: Option<&'static Entry>,
+        value: &Yaml,
+        place: &str,
+    ) -> Result<(), Explanation> {
         let Some(entry) = entry else {
             self.warnings.push(format!("{place} names no flag, and is ignored"));
             return Ok(());
@@ -84,8 +92,10 @@ impl Flags {
             }
             value => scalar(value),
         };
-        let text =
-            text.ok_or_else(|| format!("{place} has nested values; write a value or a list of values"))?;
+        let text = text.ok_or_else(|| {
+            Explanation::new(format!("{place} has nested values"))
+                .with_remedy("write a value or a list of values")
+        })?;
         // etcd reads YAML 1.1, which has more words for booleans.
         let text = match text.trim() {
             text if !entry.is_switch || is_on(text) || is_off(text) => text,
@@ -95,7 +105,7 @@ impl Flags {
                 _ => text,
             },
         };
-        self.set(entry, text, place)
+        Ok(self.set(entry, text, place)?)
     }
 }
 
@@ -110,7 +120,7 @@ fn section_of(flag: &str) -> Option<(&'static str, &'static str)> {
 ///
 /// The merge key `<<` adds the pairs of another mapping, or of a list of mappings. The mapping's own keys take precedence, and then the
 /// earlier mappings of the list.
-fn pairs<'a>(mapping: &'a Yaml, place: &str) -> Result<Vec<(String, &'a Yaml)>, String> {
+fn pairs<'a>(mapping: &'a Yaml, place: &str) -> Result<Vec<(String, &'a Yaml)>, Explanation> {
     let pairs = match mapping {
         Yaml::Null => Some(Vec::new()),
         Yaml::Hash(pairs) => {
@@ -118,7 +128,9 @@ fn pairs<'a>(mapping: &'a Yaml, place: &str) -> Result<Vec<(String, &'a Yaml)>, 
         }
         _ => None,
     };
-    let all = pairs.ok_or_else(|| format!("{place} is not a mapping; write lines such as `key: value`"))?;
+    let all = pairs.ok_or_else(|| {
+        Explanation::new(format!("{place} is not a mapping")).with_remedy("write lines such as `key: value`")
+    })?;
     let (merges, mut own): (Vec<_>, Vec<_>) = all.into_iter().partition(|(key, _)| key == "<<");
     for (_, merged) in merges {
         for mapping in merged.as_vec().map_or(slice::from_ref(merged), Vec::as_slice) {

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 pub use ports::Port;
-use program::{LogFormat, Logging};
+use program::{Explanation, LogFormat, Logging};
 pub use recovery::RestoreFlags;
 pub use settings::{EngineChoice, Settings};
 use table::{Effect, TABLE};
@@ -62,19 +62,22 @@ impl Action {
     pub fn read(
         arguments: impl IntoIterator<Item = String>,
         environment: impl IntoIterator<Item = (String, String)>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, Explanation> {
         let mut given = Vec::new();
         let mut arguments = arguments.into_iter().peekable();
         let is_local = arguments.next_if(|word| word.trim_end() == "local").is_some();
         let snapshot_file = match arguments.next_if(|word| word == "restore") {
-            Some(_) => Some(arguments.next().ok_or("restore needs a file: restore FILE --name=...")?),
+            Some(_) => Some(
+                arguments
+                    .next()
+                    .ok_or_else(|| Explanation::new("restore needs a file: restore FILE --name=..."))?,
+            ),
             None => None,
         };
         while let Some(argument) = arguments.next() {
             let Some(flag) = argument.strip_prefix("--").or_else(|| argument.strip_prefix('-')) else {
-                return Err(format!(
-                    "{argument:?} is not a flag; flags begin with --, and --help lists them"
-                ));
+                return Err(Explanation::new(format!("{argument:?} is not a flag"))
+                    .with_remedy("flags begin with --, and --help lists them"));
             };
             let (name, value) = match flag.split_once('=') {
                 Some((name, value)) => (name, Some(value.to_owned())),
@@ -86,7 +89,8 @@ impl Action {
                 _ => {}
             }
             let entry = table::find(name).ok_or_else(|| {
-                format!("--{name} is not a flag of etcd or quorate-etcd; --help lists the flags")
+                Explanation::new(format!("--{name} is not a flag of etcd or quorate-etcd"))
+                    .with_remedy("--help lists the flags")
             })?;
             let value = match value {
                 Some(value) => value,
@@ -126,7 +130,7 @@ impl Flags {
         mut given: Vec<Given>,
         environment: impl IntoIterator<Item = (String, String)>,
         extends_file: bool,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, Explanation> {
         let (mut flags, mut unknown, arguments) = (Self::default(), Vec::new(), given.len());
         for (variable, value) in environment {
             let Some(name) = variable.strip_prefix("ETCD_") else { continue };

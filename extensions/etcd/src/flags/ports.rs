@@ -1,5 +1,6 @@
 //! [`Port`]: the addresses that a member listens on.
 
+use program::Explanation;
 use quorate_etcd::Protocols;
 
 use super::Flags;
@@ -17,7 +18,7 @@ pub struct Port {
 }
 
 /// Returns the ports for clients. As in etcd, `--listen-client-http-urls` leaves only gRPC on `--listen-client-urls`.
-pub(super) fn for_clients(flags: &Flags) -> Result<Vec<Port>, String> {
+pub(super) fn for_clients(flags: &Flags) -> Result<Vec<Port>, Explanation> {
     let is_split = flags.given("listen-client-http-urls").is_some();
     let mut ports = Vec::new();
     add(&mut ports, flags, "listen-client-urls", if is_split { Protocols::Grpc } else { Protocols::All })?;
@@ -32,18 +33,19 @@ pub(super) fn for_clients(flags: &Flags) -> Result<Vec<Port>, String> {
 }
 
 /// Returns the ports for other members.
-pub(super) fn for_peers(flags: &Flags) -> Result<Vec<Port>, String> {
+pub(super) fn for_peers(flags: &Flags) -> Result<Vec<Port>, Explanation> {
     let mut ports = Vec::new();
     add(&mut ports, flags, "listen-peer-urls", Protocols::All).map(|()| ports)
 }
 
-fn add(ports: &mut Vec<Port>, flags: &Flags, flag: &str, protocols: Protocols) -> Result<(), String> {
+fn add(ports: &mut Vec<Port>, flags: &Flags, flag: &str, protocols: Protocols) -> Result<(), Explanation> {
     for url in list(flag, flags.value(flag))? {
         let (address, accepts_tls) = (address(&url), is_encrypted(&url));
         // The system chooses another port for each listener on port 0.
         match ports.iter_mut().find(|port| port.address == address && !address.ends_with(":0")) {
             Some(port) if port.protocols != protocols => {
-                return Err(format!("--{flag}: another flag lists {address} too; choose another port"));
+                return Err(Explanation::new(format!("--{flag}: another flag lists {address} too"))
+                    .with_remedy("choose another port"));
             }
             Some(port) if accepts_tls => port.accepts_tls = true,
             Some(port) => port.accepts_plaintext = true,

@@ -1,5 +1,7 @@
 //! The flags of recovery: [`RecoveryFlags`] for a start, and [`RestoreFlags`] for the command `restore`.
 
+use program::Explanation;
+
 use super::{Flags, is_off, is_on, table};
 
 /// Flags of `etcdutl` and `etcdctl` that take a value, and do not affect a restore.
@@ -38,16 +40,14 @@ impl RestoreFlags {
     ///
     /// # Errors
     /// A message that names the flag and the remedy.
-    pub fn extract(arguments: impl IntoIterator<Item = String>) -> Result<(Self, Vec<String>), String> {
+    pub fn extract(arguments: impl IntoIterator<Item = String>) -> Result<(Self, Vec<String>), Explanation> {
         let (arguments, mut flags) = (arguments.into_iter().collect::<Vec<_>>(), Self::default());
         let mut words = match &arguments[..] {
             [first, rest @ ..] if first == "restore" => rest.iter(),
             [first, second, rest @ ..] if first == "snapshot" && second == "restore" => rest.iter(),
             [first, ..] if first == "snapshot" => {
-                return Err(
-                    "only `snapshot restore` is supported; use etcdctl or etcdutl for the other commands"
-                        .to_owned(),
-                );
+                return Err(Explanation::new("only `snapshot restore` is supported")
+                    .with_remedy("use etcdctl or etcdutl for the other commands"));
             }
             _ => return Ok((flags, arguments)),
         };
@@ -80,10 +80,10 @@ impl RestoreFlags {
             }
         }
         if marks_compacted != (flags.revision_bump > 0) {
-            return Err("give both --bump-revision and --mark-compacted, or neither".to_owned());
+            return Err(Explanation::new("give both --bump-revision and --mark-compacted, or neither"));
         }
         if files.is_empty() {
-            return Err("restore needs a file: restore FILE --name=...".to_owned());
+            return Err(Explanation::new("restore needs a file: restore FILE --name=..."));
         }
         // Further words come last, so that an unknown flag is reported before its value.
         let further = files.split_off(1);

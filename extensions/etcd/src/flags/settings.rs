@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use program::{duration, size};
+use program::{Explanation, duration, size};
 use quorate::{NodeConfig, NodeId};
 use quorate_etcd::{Announcement, Retention, ServerConfig, member_id};
 
@@ -85,7 +85,7 @@ impl Settings {
     ///
     /// # Errors
     /// A message that names the flag and the remedy.
-    pub fn from_flags(flags: &Flags) -> Result<Self, String> {
+    pub fn from_flags(flags: &Flags) -> Result<Self, Explanation> {
         let name = flags.value("name").to_owned();
         let advertised = |flag, listen_flag| {
             let flag = if flags.given(flag).is_some() { flag } else { listen_flag };
@@ -135,7 +135,7 @@ impl Settings {
     ///
     /// # Errors
     /// A message that names the flag and the remedy.
-    pub fn local(flags: &Flags) -> Result<Vec<Self>, String> {
+    pub fn local(flags: &Flags) -> Result<Vec<Self>, Explanation> {
         let ports = [("n1", 2379), ("n2", 22_379), ("n3", 32_379)];
         let cluster = ports.map(|(name, port)| format!("{name}=http://127.0.0.1:{}", port + 1)).join(",");
         let data = flags.given("data-dir").unwrap_or("local.etcd");
@@ -161,18 +161,19 @@ impl Settings {
     }
 }
 
-fn origin(flags: &Flags, name: &str, peer_urls: &[String]) -> Result<Origin, String> {
+fn origin(flags: &Flags, name: &str, peer_urls: &[String]) -> Result<Origin, Explanation> {
     let cluster = flags.value("initial-cluster-token").to_owned();
     let joins = match flags.value("initial-cluster-state") {
         "new" => false,
         "existing" => true,
-        other => return Err(format!("--initial-cluster-state={other}: write new or existing")),
+        other => return Err(format!("--initial-cluster-state={other}: write new or existing").into()),
     };
     // A member may be listed several times, once for each of its URLs.
     let mut members: Vec<(String, Vec<String>)> = Vec::new();
     for part in program::list::split(flags.value("initial-cluster")) {
         let Some((listed, url)) = part.split_once('=') else {
-            return Err(format!("--initial-cluster: {part:?} has no name; write NAME=http://HOST:PORT"));
+            return Err(Explanation::new(format!("--initial-cluster: {part:?} has no name"))
+                .with_remedy("write NAME=http://HOST:PORT"));
         };
         let (listed, urls) = (listed.trim(), list("initial-cluster", url)?);
         match members.iter_mut().find(|(known, _)| known == listed) {
@@ -185,14 +186,16 @@ fn origin(flags: &Flags, name: &str, peer_urls: &[String]) -> Result<Origin, Str
     }
     let id = |urls: &[String]| member_id(&cluster, urls);
     let (_, listed_urls) = members.iter().find(|(listed, _)| listed == name).ok_or_else(|| {
-        format!("--initial-cluster does not list this member; add {name}={}", peer_urls.join(","))
+        Explanation::new("--initial-cluster does not list this member")
+            .with_remedy(format!("add {name}={}", peer_urls.join(",")))
     })?;
     if id(listed_urls) != id(peer_urls) {
-        return Err(format!(
-            "--initial-cluster lists {name} at {}, but --initial-advertise-peer-urls says {}; write the same URLs in both",
+        let cause = format!(
+            "--initial-cluster lists {name} at {}, but --initial-advertise-peer-urls says {}",
             listed_urls.join(","),
             peer_urls.join(",")
-        ));
+        );
+        return Err(Explanation::new(cause).with_remedy("write the same URLs in both"));
     }
     let own_id = id(listed_urls);
     let members: Vec<_> = members.iter().map(|(_, urls)| (id(urls), address(&urls[0]))).collect();

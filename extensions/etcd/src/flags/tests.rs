@@ -17,7 +17,7 @@ fn read(arguments: &[&str], environment: &[(&str, &str)]) -> Result<Flags, Strin
 }
 
 fn settings(arguments: &[&str]) -> Result<Settings, String> {
-    Settings::from_flags(&read(arguments, &[])?)
+    Ok(Settings::from_flags(&read(arguments, &[])?)?)
 }
 
 #[test]
@@ -264,7 +264,8 @@ fn listen_urls_of_same_address_become_one_port() {
 
 fn from_yaml(text: &str) -> Result<Flags, String> {
     let mut flags = Flags::default();
-    flags.read_yaml(text, "f").map(|()| flags)
+    flags.read_yaml(text, "f")?;
+    Ok(flags)
 }
 
 #[test]

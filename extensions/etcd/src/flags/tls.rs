@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use program::Explanation;
 use quorate_etcd::{PeerTlsConfig, TlsConfig};
 
 use super::Flags;
@@ -50,7 +51,7 @@ pub(super) struct Side<'a> {
 
 impl Side<'_> {
     /// Returns the settings of the client ports, or `None` if none has TLS.
-    pub(super) fn client_tls(mut self) -> Result<Option<ClientTlsSettings>, String> {
+    pub(super) fn client_tls(mut self) -> Result<Option<ClientTlsSettings>, Explanation> {
         let Some((mut config, self_signed)) = self.certificates("", "client")? else { return Ok(None) };
         config.allowed_common_names = self.names("client-cert-allowed-cn", &config)?;
         config.allowed_hosts = self.names("client-cert-allowed-hostname", &config)?;
@@ -167,19 +168,22 @@ impl Side<'_> {
         Ok(names)
     }
 
-    fn restrict_versions(&mut self, config: &mut TlsConfig) -> Result<(), String> {
+    fn restrict_versions(&mut self, config: &mut TlsConfig) -> Result<(), Explanation> {
         config.allows_tls12 = self.is_tls12("tls-min-version");
         config.allows_tls13 = !self.is_tls12("tls-max-version");
         config.cipher_suites = program::list::split(self.flags.value("cipher-suites"));
         if !config.allows_tls12 && !config.allows_tls13 {
-            return Err("--tls-min-version is above --tls-max-version; leave out either".to_owned());
+            return Err(Explanation::new("--tls-min-version is above --tls-max-version")
+                .with_remedy("leave out either"));
         }
         if config.allows_tls12 && !config.offers_tls12() {
-            let problem = "--cipher-suites leaves TLS 1.2 no suite; add TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 or TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256";
+            let problem = Explanation::new("--cipher-suites leaves TLS 1.2 no suite").with_remedy(
+                "add TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 or TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256",
+            );
             if !config.allows_tls13 {
-                return Err(problem.to_owned());
+                return Err(problem);
             }
-            self.warnings.push(problem.to_owned());
+            self.warnings.push(problem.to_string());
         }
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! Parses and normalizes the URLs in flags.
 
+use program::Explanation;
 use quorate::transport::Address;
 
 /// The start of the address of a Unix socket.
@@ -9,14 +10,14 @@ const UNIX: &str = "unix://";
 ///
 /// # Errors
 /// A message that names the flag and the URL.
-pub(super) fn list(flag: &str, text: &str) -> Result<Vec<String>, String> {
+pub(super) fn list(flag: &str, text: &str) -> Result<Vec<String>, Explanation> {
     let urls = program::list::split(text);
     let is_listener = flag.starts_with("listen-");
     let urls =
         urls.iter().map(|url| normalize(url, is_listener).map_err(|problem| format!("--{flag}: {problem}")));
     let urls: Vec<String> = urls.collect::<Result<_, _>>()?;
     if urls.is_empty() {
-        return Err(format!("--{flag} names no URL; write http://HOST:PORT"));
+        return Err(Explanation::new(format!("--{flag} names no URL")).with_remedy("write http://HOST:PORT"));
     }
     Ok(urls)
 }

@@ -5,7 +5,6 @@ use quorate::Error;
 use tonic::{Code, Status};
 
 use crate::accounts::AccountRefusal;
-use crate::compat::hex_ids::ids_in_hex;
 use crate::state;
 
 pub(crate) const NO_KEY: &str = "etcdserver: key is not provided";
@@ -88,7 +87,7 @@ pub(crate) fn from_node_error(error: &Error) -> Status {
         Error::TooLarge { .. } => Status::invalid_argument(TOO_LARGE),
         Error::StorageFull => Status::resource_exhausted(NO_SPACE),
         Error::Stopped { .. } => stopped(),
-        other => Status::unavailable(ids_in_hex(format!("etcdserver: {other}"))),
+        other => Status::unavailable(format!("etcdserver: {other}")),
     }
 }
 
@@ -119,7 +118,7 @@ pub(crate) fn unexpected_result(done: &Done) -> Status {
 /// Converts the error of a membership change or leadership transfer. A rejection by the leader gets a code that clients do not retry.
 pub(crate) fn from_admin_error(error: &Error) -> Status {
     match error {
-        Error::Refused { reason } => Status::failed_precondition(ids_in_hex(format!("etcdserver: {reason}"))),
+        Error::Refused { reason } => Status::failed_precondition(format!("etcdserver: {reason}")),
         other => from_node_error(other),
     }
 }

@@ -18,6 +18,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use program::Explanation;
 use quorate::storage::StoppedLog;
 
 use super::origin::Origin;
@@ -43,32 +44,32 @@ impl DataDirectory {
     ///
     /// # Errors
     /// If the directory cannot be created, or another process uses it.
-    pub fn open(path: &Path, log: &Path) -> Result<Self, String> {
+    pub fn open(path: &Path, log: &Path) -> Result<Self, Explanation> {
         let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
         let handle = created.and_then(|()| File::open(path)).map_err(at(path))?;
         // Some file systems cannot lock a directory. The log has a lock of its own.
         if let Err(TryLockError::WouldBlock) = handle.try_lock() {
             let path = path.display();
-            return Err(format!(
-                "{path} is in use by another process; stop it, or choose another --data-dir"
-            ));
+            return Err(Explanation::new(format!("{path} is in use by another process"))
+                .with_remedy("stop it, or choose another --data-dir"));
         }
         Ok(Self { path: path.to_owned(), log: log.to_owned(), handle })
     }
 
     /// Opens the directory for a start, and completes or discards an interrupted recovery.
-    pub(super) fn open_for_member(path: &Path, log: &Path) -> Result<Self, String> {
+    pub(super) fn open_for_member(path: &Path, log: &Path) -> Result<Self, Explanation> {
         let (directory, shown) = (Self::open(path, log)?, path.display());
         if path.join("member").exists() {
-            return Err(format!(
-                "{shown} holds the data of etcd itself, which has another format; choose another --data-dir, and fill it with \
-                 `quorate-etcd restore {shown}/member/snap/db`"
-            ));
+            return Err(Explanation::new(format!(
+                "{shown} holds the data of etcd itself, which has another format"
+            ))
+            .with_remedy(format!(
+                "choose another --data-dir, and fill it with `quorate-etcd restore {shown}/member/snap/db`"
+            )));
         }
         if directory.restoring().exists() {
-            return Err(format!(
-                "a restore into {shown} was interrupted; empty the directory, and restore again"
-            ));
+            return Err(Explanation::new(format!("a restore into {shown} was interrupted"))
+                .with_remedy("empty the directory, and restore again"));
         }
         directory.settle_recovery().map_err(at(path))?;
         Ok(directory)
@@ -235,9 +236,9 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let refusal = || DataDirectory::open_for_member(root.path(), &root.path().join(LOG)).err().unwrap();
         let first = DataDirectory::open(root.path(), &root.path().join(LOG)).unwrap();
-        assert!(refusal().contains("is in use by another process"));
+        assert!(refusal().cause.contains("is in use by another process"));
         fs::write(first.restoring(), "").unwrap();
         drop(first);
-        assert!(refusal().contains("was interrupted"));
+        assert!(refusal().cause.contains("was interrupted"));
     }
 }

@@ -15,6 +15,7 @@ mod peer_port;
 mod roster;
 
 use credentials::{Incoming, Secret};
+use program::{Explain, Explanation};
 use quorate::config::{FileLogConfig, RecoveryMode};
 use quorate::storage::StorageError;
 use quorate::{FileLog, MultiPaxos, Node, Paxos, Raft, StartError, Tcp};
@@ -47,7 +48,7 @@ impl Lifecycle {
         settings: &Settings,
         tls: Option<PeerTls>,
         secret: Option<Secret>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, Explanation> {
         let directory = DataDirectory::open_for_member(&settings.data, &settings.log)?;
         wal_directory::check(&settings.data, &settings.log)?;
         let protocol = RosterProtocol {
@@ -91,7 +92,7 @@ impl Lifecycle {
     ///
     /// # Errors
     /// A message with the cause and the remedy.
-    pub fn start_node(&self, state: State, transport: Tcp) -> Result<Node<State>, String> {
+    pub fn start_node(&self, state: State, transport: Tcp) -> Result<Node<State>, Explanation> {
         let (recovery, is_copy) = (self.settings.recovery, self.directory.is_copy());
         if recovery.accepts_moved_data && !is_copy {
             tracing::warn!(
@@ -107,14 +108,17 @@ impl Lifecycle {
         };
         self.start_engine(mode, state, transport).map_err(|error| match &error {
             StartError::Storage(StorageError::Foreign { .. }) if is_copy && mode != RecoveryMode::AcceptMoved => {
-                format!(
-                    "{error}. --accept-moved-data does the same for one start. To bootstrap a new cluster from an older copy, give --force-new-cluster"
+                error.explain().with_further_remedy(
+                    "--accept-moved-data does the same for one start. To bootstrap a new cluster from an older \
+                     copy, give --force-new-cluster",
                 )
             }
             StartError::Storage(StorageError::Corrupt { .. }) if mode != RecoveryMode::Quarantine => {
-                format!("{error}. While a majority of the other members runs, --rejoin-if-damaged gets the data from them")
+                error.explain().with_further_remedy(
+                    "While a majority of the other members runs, --rejoin-if-damaged gets the data from them",
+                )
             }
-            _ => error.to_string(),
+            _ => error.explain(),
         })
     }
 
@@ -145,7 +149,7 @@ impl Lifecycle {
         self,
         node: &Node<State>,
         server: &Server,
-    ) -> impl Future<Output = Result<(), String>> + use<> {
+    ) -> impl Future<Output = Result<(), Explanation>> + use<> {
         let Self { settings, directory, origin, protocol, roster_queries } = self;
         let replay = LogReplay::new(directory.log());
         server.set_log_replay(move || replay.run());

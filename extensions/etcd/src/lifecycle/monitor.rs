@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use program::Explanation;
 use quorate::transport::ConnectionState;
 use quorate::{Node, NodeId, Status};
 use quorate_etcd::{Server, State};
@@ -35,7 +36,7 @@ pub(super) struct Monitor {
 
 impl Monitor {
     /// Returns `Ok` once the member was removed, or an error if it has started with a wrong identity.
-    pub(super) async fn run(mut self) -> Result<(), String> {
+    pub(super) async fn run(mut self) -> Result<(), Explanation> {
         let (mut leaderless_checks, mut has_warned) = (0, false);
         let mut connected_peers = BTreeSet::new();
         loop {
@@ -98,7 +99,7 @@ impl Monitor {
     }
 
     /// Asks the peers whether this member was removed. If none responds, the node's own evidence counts. `earlier` is the previous status.
-    async fn is_removed(&self, earlier: &Status) -> Result<bool, String> {
+    async fn is_removed(&self, earlier: &Status) -> Result<bool, Explanation> {
         // An initial member may be removed before its first check has saved the evidence.
         let has_bootstrapped = !self.origin.joins && self.node.cluster_id().is_some();
         let was_member = self.origin.evidence == Evidence::Log || has_bootstrapped;
@@ -126,12 +127,15 @@ impl Monitor {
     }
 
     /// Fails if this member has not joined yet, and the cluster lists its URLs under another identity. The next start adopts that identity.
-    fn check_identity(&self, roster: &Roster) -> Result<(), String> {
+    fn check_identity(&self, roster: &Roster) -> Result<(), Explanation> {
         match origin_in(roster, &self.settings) {
-            Some(listed) if !listed.has_identity_of(&self.origin) => Err(format!(
-                "it has started as {:x}, but the cluster has added it as {:x}; start it again",
-                self.origin.id.0, listed.id.0
-            )),
+            Some(listed) if !listed.has_identity_of(&self.origin) => {
+                let cause = format!(
+                    "it has started as {:x}, but the cluster has added it as {:x}",
+                    self.origin.id.0, listed.id.0
+                );
+                Err(Explanation::new(cause).with_remedy("start it again"))
+            }
             _ => Ok(()),
         }
     }

@@ -67,7 +67,7 @@ impl Origin {
         if token_of(&origin.cluster) == token_of(old_cluster) {
             let suffix = member_id(old_cluster, &[snapshot_checksum.to_string()]);
             origin.cluster = successor_name(old_cluster, suffix.0);
-            let new_id = |id: NodeId| member_id(&origin.cluster, &[id.to_string()]);
+            let new_id = |id: NodeId| member_id(&origin.cluster, &[id.0.to_string()]);
             origin.id = new_id(origin.id);
             for (id, _) in &mut origin.members {
                 *id = new_id(*id);

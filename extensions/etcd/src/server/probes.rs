@@ -5,7 +5,6 @@ use std::fmt::Write;
 use quorate::ReadLevel;
 use quorate::health::{ProblemKind, Severity};
 
-use crate::compat::hex_ids::ids_in_hex;
 use crate::member::availability::has_leader;
 use crate::member::{LOCAL, Member};
 use crate::state::Alarm;
@@ -128,5 +127,5 @@ async fn check_read(member: &Member, level: ReadLevel) -> Result<(), String> {
 async fn check_no_error(member: &Member, kind: ProblemKind) -> Result<(), String> {
     let problems = member.node().health_report().await.map(|report| report.problems).unwrap_or_default();
     let error = problems.iter().find(|problem| problem.kind == kind && problem.severity == Severity::Error);
-    error.map_or(Ok(()), |problem| Err(ids_in_hex(problem.to_string())))
+    error.map_or(Ok(()), |problem| Err(problem.to_string()))
 }

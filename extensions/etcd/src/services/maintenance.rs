@@ -8,7 +8,6 @@ use quorate::health::Severity;
 use quorate::{NodeId, ReadLevel};
 use tonic::{Request, Response, Status, async_trait};
 
-use crate::compat::hex_ids::ids_in_hex;
 use crate::grpc::status::{from_admin_error, from_store_refusal, too_many_requests};
 use crate::grpc::to_i64;
 use crate::member::availability::has_leader;
@@ -73,7 +72,7 @@ impl Maintenance for Member {
         // Tools treat any error as an unhealthy member, so warnings are omitted.
         let problems = self.node().health_report().await.map(|report| report.problems).unwrap_or_default();
         let problems = problems.iter().filter(|it| it.severity == Severity::Error);
-        errors.extend(problems.map(|problem| ids_in_hex(problem.to_string())));
+        errors.extend(problems.map(ToString::to_string));
         Ok(Response::new(StatusResponse {
             header: self.header(revision),
             version: VERSION.to_owned(),

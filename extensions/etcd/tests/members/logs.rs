@@ -6,7 +6,7 @@ use serde_json::Value;
 use tests::ports::free_ports;
 use tests::process::run_to_end;
 
-use super::processes::PROGRAM;
+use super::processes::{Cluster, PROGRAM};
 
 /// The member fails to start, so that it exits after it has logged.
 #[test]
@@ -25,4 +25,22 @@ fn json_log_by_flag_or_variable_has_warnings_and_errors() {
             assert!(lines.iter().any(|line| line["level"] == level && matches(line)), "{start}: {log}");
         }
     }
+}
+
+/// The restart also shows that the owner of the log is recognized, however IDs are shown.
+#[tokio::test]
+async fn log_shows_member_id_in_hexadecimal() {
+    let mut cluster = Cluster::start("raft").await;
+    let (_, id) = cluster.identity(1).await;
+    cluster.kill(1);
+    cluster.spawn_until_logged(1, "new", &format!("node{{id={id:x} "));
+}
+
+#[test]
+fn exit_message_has_remedy_on_its_own_line() {
+    let output = run_to_end(Command::new(PROGRAM).arg("--colour"));
+    assert_eq!(
+        String::from_utf8(output.stderr).unwrap(),
+        "quorate-etcd: --colour is not a flag of etcd or quorate-etcd\nquorate-etcd: remedy: --help lists the flags\n"
+    );
 }

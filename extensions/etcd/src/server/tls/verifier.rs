@@ -173,9 +173,10 @@ impl ServerCertVerifier for Verifier {
     handshake_signatures!();
 }
 
-/// Returns true if `error` says that a certificate has X.509 version 1. rustls has no variant for that.
+/// Returns true if `error` says that a certificate has X.509 version 1. rustls has no variant for that, and passes on the error of webpki.
 pub(super) fn is_version_1(error: &Error) -> bool {
-    matches!(error, Error::InvalidCertificate(CertificateError::Other(cause)) if format!("{cause:?}").contains("UnsupportedCertVersion"))
+    let Error::InvalidCertificate(CertificateError::Other(cause)) = error else { return false };
+    matches!(cause.0.downcast_ref(), Some(webpki::Error::UnsupportedCertVersion))
 }
 
 /// Returns the category and the description of a failed handshake, if the failure has a remedy that is specific to this server.
