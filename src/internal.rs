@@ -4,3 +4,5 @@
 pub use crate::offline::front_end::{
     NamedBackup, acceptance_flags, check_initial_member, check_survivor_cluster, nothing_done,
 };
+
+pub use node::internal::ForcibleRefusal;

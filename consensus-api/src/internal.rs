@@ -10,3 +10,7 @@ pub use crate::engine::field_encoding::{
     Encoding, Flag, List, Map, Optional, Padded, Plain, Rest, Text, Unused, WithLength, ZeroIsNone, Zeros,
 };
 pub use crate::engine::wire::Variants;
+
+pub use crate::explanation::{Explain, Explanation};
+pub use crate::legacy::{Corruption, CorruptionRemedy, LostResponse};
+pub use crate::primitives::display::{are_node_ids_hexadecimal, show_node_ids_in_hexadecimal};

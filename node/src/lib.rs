@@ -56,6 +56,7 @@ mod handle;
 mod host;
 #[doc(hidden)]
 pub mod internal;
+mod legacy;
 mod local_network;
 pub mod low_level;
 mod memory_log;

@@ -20,7 +20,7 @@ pub struct NamedBackup {
 
 impl NamedBackup {
     /// Takes the result of [`OpenBackup::open`] for the backup that messages call `name`.
-    pub fn new(name: String, opened: Result<OpenBackup, BackupError>) -> Result<Self, String> {
+    pub fn new(name: String, opened: Result<OpenBackup, BackupError>) -> Result<Self, Explanation> {
         match opened {
             Ok(backup) => Ok(Self { name, backup }),
             Err(error) => Err(describe(&name, error.into())),
@@ -33,8 +33,11 @@ impl NamedBackup {
     }
 
     /// Checks that this is a backup of the cluster that `--cluster` names.
-    pub fn check_cluster(&self, cluster: &str) -> Result<(), String> {
-        self.backup.check_cluster(cluster).map_err(|error| format!("{}: {error} with --cluster", self.name))
+    pub fn check_cluster(&self, cluster: &str) -> Result<(), Explanation> {
+        let Err(error) = self.backup.check_cluster(cluster) else { return Ok(()) };
+        let mut explanation = error.explain().with_context(&self.name);
+        explanation.remedy = explanation.remedy.map(|remedy| remedy + " with --cluster");
+        Err(explanation)
     }
 
     /// Creates the log of `member` with [`restore`](super::restore), and returns `machine` with the
@@ -44,7 +47,7 @@ impl NamedBackup {
         engine: EngineKind,
         member: &NewMember,
         machine: S,
-    ) -> Result<S, String> {
+    ) -> Result<S, Explanation> {
         let restored = super::restore(self.backup, engine, member, machine).await;
         restored.map_err(|error| describe(&self.name, error))
     }
@@ -55,39 +58,38 @@ impl NamedBackup {
         self,
         engine: EngineKind,
         member: &NewMember,
-    ) -> Result<BackupInfo, String> {
+    ) -> Result<BackupInfo, Explanation> {
         let restored = super::restore_unchecked(self.backup, engine, member).await;
         restored.map_err(|error| describe(&self.name, error))
     }
 }
 
 /// Formats an error of restoring the backup `name`. Names the backup only if it is at fault.
-fn describe(name: &str, error: OfflineError) -> String {
+fn describe(name: &str, error: OfflineError) -> Explanation {
     match error {
-        OfflineError::Backup(BackupError::Start(error)) => error.to_string(),
-        OfflineError::Backup(error) => format!("{name}: {error}"),
-        error => error.to_string(),
+        OfflineError::Backup(BackupError::Start(error)) => error.explain(),
+        OfflineError::Backup(error) => error.explain().with_context(name),
+        error => error.explain(),
     }
 }
 
 /// Checks that `--initial-members` names `member`. `id_flag` is the flag that sets the member's ID.
-pub fn check_initial_member(member: &NewMember, id_flag: &str) -> Result<(), String> {
+pub fn check_initial_member(member: &NewMember, id_flag: &str) -> Result<(), Explanation> {
     if member.cluster.members.contains(&member.node) {
         return Ok(());
     }
-    Err(format!("--initial-members does not name node {}; choose one of them with {id_flag}", member.node))
+    let cause = format!("--initial-members does not name node {}", member.node);
+    Err(Explanation::new(cause).with_remedy(format!("choose one of them with {id_flag}")))
 }
 
 /// Checks that `survivor` belongs to the cluster that `--cluster` names.
-pub fn check_survivor_cluster(survivor: &Survivor, cluster: &str) -> Result<(), String> {
+pub fn check_survivor_cluster(survivor: &Survivor, cluster: &str) -> Result<(), Explanation> {
     if survivor.cluster() == cluster {
         return Ok(());
     }
-    Err(format!(
-        "{} belongs to cluster {}, not {cluster}; name another directory, or correct --cluster",
-        survivor.directory().display(),
-        survivor.cluster()
-    ))
+    let directory = survivor.directory().display();
+    let cause = format!("{directory} belongs to cluster {}, not {cluster}", survivor.cluster());
+    Err(Explanation::new(cause).with_remedy("name another directory, or correct --cluster"))
 }
 
 /// Returns the flags with which the operator accepts the possible loss of data, and bootstraps a

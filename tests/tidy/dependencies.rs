@@ -18,7 +18,8 @@ const ALLOWED: [(&str, &[&str], &[&str]); 20] = [
     ("quorate-credentials", &["quorate-consensus-api"], &[]),
     ("quorate-transport-tcp", &["quorate-consensus-api", "quorate-credentials"], &["quorate-testkit"]),
     ("quorate-durable", &[], &[]),
-    ("quorate-storage-file", &["quorate-consensus-api", "quorate-durable"], &["quorate-testkit"]),
+    // Only the feature `tool` uses `quorate-program`.
+    ("quorate-storage-file", &["quorate-consensus-api", "quorate-durable", "quorate-program"], &["quorate-testkit"]),
     ("quorate-replica", &["quorate-consensus-api"], &[]),
     ("quorate-node", &["quorate-consensus-api", "quorate-durable", "quorate-replica"], &["quorate-testkit"]),
     (

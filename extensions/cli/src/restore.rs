@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use program::Explanation;
 use quorate::NodeId;
 use quorate::admin::EngineKind;
 use quorate::backup::OpenBackup;
@@ -50,11 +51,8 @@ pub(crate) async fn into_directory(
     }
     let described = source.info();
     let engine = settings.engine.or_else(|| offline::engine_named(&described.engine)).ok_or_else(|| {
-        format!(
-            "the backup names the engine {}; choose one of {} with --engine",
-            described.engine,
-            engine_names()
-        )
+        Explanation::new(format!("the backup names the engine {}", described.engine))
+            .with_remedy(format!("choose one of {} with --engine", engine_names()))
     })?;
     let member = settings.new.member(into, NodeId(1), engine, &described.membership)?;
     let info = source.restore_unchecked(engine, &member).await?;

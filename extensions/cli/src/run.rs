@@ -111,7 +111,7 @@ async fn execute_on_cluster(command: &Command, options: &Options) -> Result<Exit
         }
         Command::Groups => groups::show(&admin.groups().await, options)?,
         Command::Members => {
-            let members = admin.members().await.map_err(|error| error.to_string())?;
+            let members = admin.members().await.map_err(program::Explanation::from)?;
             members::show(&members, options)?;
         }
         Command::Snapshot => {

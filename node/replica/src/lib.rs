@@ -30,6 +30,7 @@ mod health;
 #[doc(hidden)]
 pub mod internal;
 mod legacy;
+mod log_field;
 mod message;
 mod origin;
 mod panics;
@@ -64,7 +65,6 @@ pub use compat::{CompactionPolicy, Options, Start};
 #[doc(hidden)]
 pub use {
     applier::AnyApplier,
-    applier::NEEDS_DISK_STATE,
     applier::catch_panic,
     applier::comparison::{Marker, OnView},
     applier::disk::REPLACE_NODE,
@@ -75,6 +75,7 @@ pub use {
     health::text::{approximate, byte_size, sentence},
     legacy::reserved_sessions::{NOOP_SESSION, TIMER_SESSION},
     legacy::unique_session::UNIQUE_SESSION,
+    legacy::texts::{NEEDS_DISK_STATE, RUNTIME_GONE, SHUT_DOWN},
     message::admin_request::without_stores,
     origin::SharedOrigin,
     origin::initial_state::Digesting,
@@ -88,7 +89,6 @@ pub use {
     replica::warnings::Warnings,
     reply::{AnyReply, AnyResponse, ReplySink},
     snapshot_header::SnapshotHeader,
-    status::{RUNTIME_GONE, SHUT_DOWN},
 };
 
 // These traits repeat method names of `StateMachine` and `Database`, so a glob import of the root must not bring them into scope.

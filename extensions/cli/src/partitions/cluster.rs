@@ -1,5 +1,6 @@
 //! [`Cluster`]: the clients with which the subcommands of `partitions` reach the hosts.
 
+use program::Explanation;
 use quorate::client::ClientCredentials;
 use quorate_partitions::{PartitionsAdmin, RemotePartitions};
 use quorate_transactions::{Table, Tablet};
@@ -19,7 +20,7 @@ pub(super) struct Cluster<'a> {
 
 impl<'a> Cluster<'a> {
     /// Creates the clients for the endpoints that `options` name.
-    pub(super) fn new(options: &'a Options) -> Result<Self, String> {
+    pub(super) fn new(options: &'a Options) -> Result<Self, Explanation> {
         let (credentials, endpoints) = (options.credentials.read()?, options.endpoints()?);
         let admin = PartitionsAdmin::remote(&options.cluster, endpoints.iter().copied(), credentials.clone());
         Ok(Self { admin, endpoints, credentials, options })

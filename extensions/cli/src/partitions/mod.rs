@@ -10,6 +10,7 @@ mod show;
 
 use std::process::ExitCode;
 
+use program::{Explain, Explanation};
 use quorate_partitions::Error;
 
 use self::cluster::Cluster;
@@ -20,21 +21,22 @@ use crate::options::Options;
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        Self { text: error.to_string(), may_have_happened: error.may_have_happened() }
+        Self { explanation: error.explain(), may_have_happened: error.may_have_happened() }
     }
 }
 
 /// Executes the command.
 pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<ExitCode, Failure> {
     if options.group.is_some_and(|group| group != 0) {
-        return Err("`partitions` addresses all groups; leave out --group".to_owned().into());
+        return Err(Explanation::new("`partitions` addresses all groups")
+            .with_remedy("leave out --group")
+            .into());
     }
     let action = match &settings.action {
         None => return show::run(&Cluster::new(options)?, &settings.filter, settings.hex).await,
         Some(_) if settings.filter != Filter::default() => {
-            return Err("the options that select partitions apply only without a subcommand; leave them out"
-                .to_owned()
-                .into());
+            let cause = "the options that select partitions apply only without a subcommand";
+            return Err(Explanation::new(cause).with_remedy("leave them out").into());
         }
         Some(Action::Backup { file, check: true, .. }) => {
             backup::check(file, options).await?;
