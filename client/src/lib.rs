@@ -38,7 +38,6 @@ mod admin;
 mod client;
 mod compat;
 mod legacy;
-mod lock;
 mod panics;
 mod protocol;
 mod query;

@@ -3,6 +3,7 @@
 //! An error here is a complete message for the operator. It may name the flags `--cluster` and
 //! `--initial-members`, which have the same meaning in every program that has them.
 
+use consensus_api::internal::{Explain, Explanation};
 use node::{BackupError, BackupInfo, EngineKind, OpenBackup};
 
 use crate::StateMachine;

@@ -140,7 +140,6 @@ pub mod internal;
 mod io_thread;
 mod legacy;
 mod log;
-mod mutex;
 mod owner;
 mod reader;
 mod recovery;

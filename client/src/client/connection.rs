@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use consensus_api::internal::{lock};
 use bytes::Bytes;
 use consensus_api::Error;
 use credentials::{ByteStream, Reader, Socket, Writer};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
-use crate::lock::lock;
 use crate::protocol::stream::{read_frame, write_flushed};
 use crate::protocol::wire::{self, Call, CallResult, OVERHEAD_BYTES, RESPONSE_BYTES_MAX};
 

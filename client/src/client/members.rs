@@ -1,8 +1,9 @@
 //! [`Members`]: a client's member list, and the member that the client tries first.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
 
+use consensus_api::internal::{ignore_poison};
 use consensus_api::NodeId;
 
 use crate::client::endpoint::Endpoint;
@@ -23,7 +24,7 @@ impl Members {
 
     pub(crate) fn replace(&self, members: impl IntoIterator<Item = Member>) {
         let members = members.into_iter().collect();
-        *self.known.write().unwrap_or_else(PoisonError::into_inner) = members;
+        *ignore_poison(self.known.write()) = members;
     }
 
     pub(crate) fn preferred(&self) -> usize {
@@ -60,7 +61,6 @@ impl Members {
     }
 
     fn with_list<T>(&self, read_list: impl FnOnce(&[Member]) -> T) -> T {
-        // A panic cannot leave the state half-changed, so poisoning is ignored.
-        read_list(&self.known.read().unwrap_or_else(PoisonError::into_inner))
+        read_list(&ignore_poison(self.known.read()))
     }
 }

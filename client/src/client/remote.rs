@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use consensus_api::internal::{lock};
 use async_trait::async_trait;
 use consensus_api::{Error, GroupId, NodeId};
 use credentials::{ByteStream, Dialer, Secret, Socket, printable};
@@ -12,7 +13,6 @@ use crate::client::connection::Connection;
 use crate::client::credentials::ClientCredentials;
 use crate::client::dial::dial;
 use crate::client::endpoint::Endpoint;
-use crate::lock::lock;
 use crate::protocol::keepalive::disable_user_timeout;
 use crate::protocol::message::{Reply, Request};
 use crate::protocol::wire::{Call, Destination};

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
+use consensus_api::internal::{lock};
 use consensus_api::SessionId;
 use tokio::sync::Notify;
 
-use crate::lock::lock;
 
 /// An open session, shared by the commands in flight.
 #[derive(Debug)]

@@ -3,9 +3,9 @@
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex, Weak};
 
+use consensus_api::internal::{lock};
 use consensus_api::TransportError;
 
-use crate::lock::lock;
 
 /// The inputs of a configuration, such as certificate files.
 pub(crate) trait Sources: Clone {

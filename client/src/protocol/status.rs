@@ -18,6 +18,7 @@
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
+use consensus_api::internal::{lock};
 use bytes::{Bytes, BytesMut};
 use consensus_api::internal::{Encoding, Flag, List, Optional, Text, WithLength, ZeroIsNone};
 use consensus_api::{
@@ -26,7 +27,6 @@ use consensus_api::{
 };
 use node::{PlacementStatus, Removal, Status, StoreRefusal};
 
-use crate::lock::lock;
 use crate::protocol::wire::WireError;
 
 const ROLES: [Role; 5] = [Role::Leader, Role::Follower, Role::Candidate, Role::Learner, Role::Peer];

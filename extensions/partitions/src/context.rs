@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockWriteGuard};
+use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 
+use consensus_api::internal::{ignore_poison, lock};
 use consensus_api::internal::{Backoff, Retry, RetrySafety};
 use consensus_api::{Clock, ClusterId, GroupId, Index, NodeId, Time};
 use futures::future::join_all;
@@ -79,7 +80,7 @@ pub(crate) enum Admission {
 
 impl HostContext {
     fn signals(&self) -> MutexGuard<'_, Signals> {
-        self.signals.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.signals)
     }
 
     fn signal(&self, change: impl FnOnce(&mut Signals)) {
@@ -189,20 +190,20 @@ impl HostContext {
 
     /// Returns this host's replica of group 0. Do not keep it, because a recovery of the map replaces it.
     pub(crate) fn map_replica(&self) -> Node<MapMachine> {
-        self.map_replica.read().unwrap_or_else(PoisonError::into_inner).node().clone()
+        ignore_poison(self.map_replica.read()).node().clone()
     }
 
     pub(crate) fn map_replica_mut(&self) -> RwLockWriteGuard<'_, MapReplica> {
-        self.map_replica.write().unwrap_or_else(PoisonError::into_inner)
+        ignore_poison(self.map_replica.write())
     }
 
     /// Returns true if the cluster had the ID `id` before a recovery of the map that this process has taken part in.
     pub(crate) fn had_cluster_id(&self, id: ClusterId) -> bool {
-        self.map_replica.read().unwrap_or_else(PoisonError::into_inner).had_cluster_id(id)
+        ignore_poison(self.map_replica.read()).had_cluster_id(id)
     }
 
     pub(crate) fn replica(&self, group: GroupId) -> Option<ShardHandle> {
-        self.replicas.read().unwrap_or_else(PoisonError::into_inner).get(&group).cloned()
+        ignore_poison(self.replicas.read()).get(&group).cloned()
     }
 
     /// Returns true once every host runs this program or a later program. The result never changes back, and an older program can no longer
@@ -212,7 +213,7 @@ impl HostContext {
     }
 
     pub(crate) fn replicas_mut(&self) -> RwLockWriteGuard<'_, Replicas> {
-        self.replicas.write().unwrap_or_else(PoisonError::into_inner)
+        ignore_poison(self.replicas.write())
     }
 
     /// Returns the leader of `group`, as known to the local replica.

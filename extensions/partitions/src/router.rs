@@ -4,9 +4,10 @@
 //! requests that certainly had no effect.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use consensus_api::internal::{lock};
 use bytes::Bytes;
 use consensus_api::internal::{Backoff, Retry, RetrySafety};
 use consensus_api::{GroupId, NodeId, Payload, Time};
@@ -260,7 +261,7 @@ impl Router {
     }
 
     fn leaders(&self) -> MutexGuard<'_, BTreeMap<GroupId, NodeId>> {
-        self.leaders.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.leaders)
     }
 }
 

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 
+use consensus_api::internal::{lock};
 use bytes::{Buf, BufMut};
 use consensus_api::{StorageError, StoreId};
 
@@ -12,7 +13,6 @@ use crate::disk::{File, Folder};
 use crate::error::{DamagedLog, ReadError};
 use crate::format::batch::{self, BatchHeader};
 use crate::format::operation::Seed;
-use crate::mutex::lock;
 
 /// Size of the header page in bytes, and the offset of the first batch.
 pub(crate) const HEADER_BYTES: u64 = 4096;

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use consensus_api::internal::{lock};
 use consensus_api::{Index, StorageError};
 
 use super::Target;
@@ -19,7 +20,6 @@ use crate::damage::{Fault, Subject};
 use crate::format::identity;
 use crate::format::operation::LogId;
 use crate::format::segment::{self, Segment, SegmentHeader};
-use crate::mutex::lock;
 use crate::recovery::scan::{Scan, ScanError};
 use crate::snapshots::{self, FinishedFile};
 

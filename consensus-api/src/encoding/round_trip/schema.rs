@@ -6,12 +6,13 @@
 use std::any::TypeId;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use serde::de::DeserializeOwned;
 
 use super::Format;
 use super::probe::{self, Observation, Request, Step};
+use crate::poison::lock;
 
 /// The position of a node in its schema.
 pub(crate) type NodeIndex = usize;
@@ -107,14 +108,13 @@ impl Schema {
 
     #[cold]
     fn shared(key: Key, observe: Observe) -> &'static Self {
-        let lock = || SCHEMAS.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = lock().get(&key).copied();
+        let known = lock(&SCHEMAS).get(&key).copied();
         let schema = known.unwrap_or_else(|| {
             // Without the lock, because the user's code runs here and may encode a value itself.
             let (nodes, path, seen) = (vec![Node::Unknown], Vec::new(), BTreeMap::new());
             let mut builder = Builder { observe, format: key.1, nodes, path, seen };
             let root = builder.node();
-            *lock().entry(key).or_insert_with(|| Box::leak(Box::new(Self { nodes: builder.nodes, root })))
+            *lock(&SCHEMAS).entry(key).or_insert_with(|| Box::leak(Box::new(Self { nodes: builder.nodes, root })))
         });
         // The thread-local cache is unavailable while the thread exits.
         let _ = THREAD_CACHE.try_with(|used| used.borrow_mut().push((key, schema)));

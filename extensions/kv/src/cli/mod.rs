@@ -32,8 +32,8 @@ pub async fn run(program: &str) -> ExitCode {
         Some(Subcommand::Join(node)) => serve::run_one(node, true).await,
         Some(Subcommand::Admin(options)) => admin::run(&options).await.map_err(Explanation::from),
         Some(Subcommand::Client(options)) => client::run(options).await.map_err(Explanation::from),
-        Some(Subcommand::UnsafelyRecover(options)) => recover::run(&options).await.map_err(Explanation::from),
-        Some(Subcommand::Restore(options)) => restore::run(&options).await.map_err(Explanation::from),
+        Some(Subcommand::UnsafelyRecover(options)) => recover::run(&options).await,
+        Some(Subcommand::Restore(options)) => restore::run(&options).await,
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

@@ -1,5 +1,6 @@
 //! `kv unsafely-recover`: bootstraps a new cluster from a surviving member, after the majority is lost.
 
+use program::Explanation;
 use quorate::NodeId;
 use quorate::internal::{acceptance_flags, check_initial_member, check_survivor_cluster, nothing_done};
 use quorate::offline::{NewMember, Survivor};
@@ -10,16 +11,14 @@ use crate::console;
 use crate::state::store::Store;
 
 /// Prints what the surviving member holds and what may be lost. Creates the new log if the operator has accepted the loss.
-pub(crate) async fn run(options: &Recovery) -> Result<(), String> {
-    let survivor = Survivor::open(&options.data).await.map_err(|error| error.to_string())?;
+pub(crate) async fn run(options: &Recovery) -> Result<(), Explanation> {
+    let survivor = Survivor::open(&options.data).await?;
     check_survivor_cluster(&survivor, &options.cluster)?;
     let directory = options.data.display();
     let node = survivor.node();
     if node.0 != options.id {
-        return Err(format!(
-            "{directory} belongs to node {node}, not {}; correct --id or --data",
-            options.id
-        ));
+        let cause = format!("{directory} belongs to node {node}, not {}", options.id);
+        return Err(Explanation::new(cause).with_remedy("correct --id or --data"));
     }
     console::print(&survivor);
     let (Some(into), Some(name), Some(accepted)) =
@@ -34,7 +33,7 @@ pub(crate) async fn run(options: &Recovery) -> Result<(), String> {
     survivor
         .unsafe_bootstrap(&member, accepted, Store::default())
         .await
-        .map_err(|error| error.to_string())?;
+        ?;
     console::print(format_args!(
         "Done: {} is the data directory of node {node} of cluster {name}, and holds every entry up to {}.\n{}",
         into.display(),

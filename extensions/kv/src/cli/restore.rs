@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use program::Explanation;
 use quorate::NodeId;
 use quorate::admin::EngineKind;
 use quorate::backup::OpenBackup;
@@ -43,7 +44,7 @@ pub(crate) struct Restore {
 }
 
 /// Creates the new member's log from the backup. An error names the fault of the backup or the directory, and the remedy.
-pub(crate) async fn run(options: &Restore) -> Result<(), String> {
+pub(crate) async fn run(options: &Restore) -> Result<(), Explanation> {
     // The library's default would follow the features that other crates of the same build enable.
     let engine = match options.engine.or(EngineChoice::default_of_features()) {
         None => EngineKind::of::<quorate::engine::DefaultEngine>(),

@@ -1,8 +1,9 @@
 //! [`Dispatcher`]: sends a remote client's requests to hosts, retries them, and keeps the client's [`Directory`] current.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use consensus_api::internal::{lock};
 use bytes::Bytes;
 use consensus_api::internal::{Backoff, FailureKind, Retry, RetrySafety};
 use consensus_api::{Clock, ClusterId, GroupId, Payload, Time};
@@ -62,7 +63,7 @@ impl Dispatcher {
     }
 
     pub(crate) fn directory(&self) -> MutexGuard<'_, Directory> {
-        self.directory.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.directory)
     }
 
     /// Returns the generation of the client's map.

@@ -10,10 +10,11 @@ pub(crate) mod procedure;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use consensus_api::internal::{lock};
 use bytes::Bytes;
 use consensus_api::internal::Backoff;
 use consensus_api::{
@@ -226,11 +227,11 @@ impl Rpc {
     }
 
     fn channel(&self) -> MutexGuard<'_, Option<Box<dyn Transport>>> {
-        self.channel.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.channel)
     }
 
     fn calls(&self) -> MutexGuard<'_, Calls> {
-        self.calls.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.calls)
     }
 }
 

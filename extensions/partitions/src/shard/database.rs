@@ -12,8 +12,9 @@
 use std::io::Read;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
+use consensus_api::internal::{lock};
 use consensus_api::database::{
     Database, DigestFn, ExportFn, FIRST_RECORD_KEY, LastError, Records, Transaction,
 };
@@ -257,6 +258,3 @@ impl<S: Partition> Database<Shard<S>> for Handle<S> {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

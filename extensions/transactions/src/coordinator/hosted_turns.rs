@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use consensus_api::internal::lock;
 use bytes::Bytes;
 use consensus_api::Time;
 use tokio::sync::Mutex as AsyncMutex;
 
 use crate::access_set::check_key;
 use crate::coordinator::turns::QUEUED_KEYS_MAX;
-use crate::coordinator::{Coordinator, Turns, locked};
+use crate::coordinator::{Coordinator, Turns};
 use crate::protocol::Reply;
 use crate::time::{HybridTime, within};
 use crate::turn_protocol::{AttemptFailure, Claim, Grant, Proposal, TurnAction, TurnRequest, TurnResponse};
@@ -35,11 +36,11 @@ struct Runs {
 
 impl HostedTurns {
     fn get(&self, run: u64) -> Option<SharedTurns> {
-        locked(&self.0).by_id.get(&run).map(|(turns, _)| turns.clone())
+        lock(&self.0).by_id.get(&run).map(|(turns, _)| turns.clone())
     }
 
     fn remove(&self, run: u64) -> Option<SharedTurns> {
-        locked(&self.0).by_id.remove(&run).map(|(turns, _)| turns)
+        lock(&self.0).by_id.remove(&run).map(|(turns, _)| turns)
     }
 }
 
@@ -64,7 +65,7 @@ impl Coordinator {
 
     /// Records a run, or extends its lifetime. Returns false if there is no room.
     fn keep_run(&self, run: u64, lifetime: Duration) -> bool {
-        let (now, runs) = (self.clock.now(), &mut *locked(&self.hosted_turns.0));
+        let (now, runs) = (self.clock.now(), &mut *lock(&self.hosted_turns.0));
         if now >= runs.purge_at {
             runs.by_id.retain(|_, (_, expires)| *expires > now);
             runs.purge_at = now + self.config.lock_timeout;

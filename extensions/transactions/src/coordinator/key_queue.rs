@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
+use consensus_api::internal::lock;
 use bytes::Bytes;
 use consensus_api::Time;
 use futures::FutureExt;
@@ -21,7 +22,7 @@ use futures::future::{BoxFuture, Shared, select};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-use crate::coordinator::{BACKOFF_MAX, BACKOFF_MIN, Coordinator, locked};
+use crate::coordinator::{BACKOFF_MAX, BACKOFF_MIN, Coordinator};
 use crate::mutation::mutated;
 use crate::protocol::{Answer, Place, Query, QueueAction, Reply, Step, TicketUse, Write};
 use crate::route::Freshness;
@@ -94,13 +95,13 @@ struct State {
 
 impl KeyQueues {
     pub(super) fn contains(&self, key: &Bytes) -> bool {
-        locked(&self.state).by_key.contains_key(key)
+        lock(&self.state).by_key.contains_key(key)
     }
 
     /// Adds a waiter whose transaction has `started` at that time. The receiver fails if the transaction should continue without a turn.
     pub(super) fn push(&self, key: &Bytes, started: Time, claim: Claim) -> oneshot::Receiver<Turn> {
         let (grant, granted) = oneshot::channel();
-        let state = &mut *locked(&self.state);
+        let state = &mut *lock(&self.state);
         if !state.by_key.contains_key(key) {
             // Only a conflict starts a queue. Otherwise a key that 1 client writes repeatedly would keep its queue for ever.
             let mut may_start = claim.has_conflicted;
@@ -122,7 +123,7 @@ impl KeyQueues {
 
     /// Calls `work` with the waiters of `key`. The first waiter has not been cancelled.
     fn with<T>(&self, key: &Bytes, work: impl FnOnce(&mut Waiters) -> T) -> T {
-        let mut state = locked(&self.state);
+        let mut state = lock(&self.state);
         let waiters = state.by_key.entry(key.clone()).or_default();
         while waiters.first_key_value().is_some_and(|(_, waiter)| waiter.grant.is_canceled()) {
             waiters.pop_first();
@@ -136,7 +137,7 @@ impl KeyQueues {
 
     /// Removes the queue of `key` and returns true, unless a waiter `stays`. The waiters continue without a turn.
     fn remove_unless(&self, key: &Bytes, stays: impl Fn(&Waiter) -> bool) -> bool {
-        let mut state = locked(&self.state);
+        let mut state = lock(&self.state);
         let is_needed = state.by_key.get(key).is_some_and(|waiters| waiters.values().any(stays));
         if !is_needed {
             state.by_key.remove(key);
@@ -152,7 +153,7 @@ impl Coordinator {
         loop {
             self.queues.notify.notified().await;
             while tasks.try_join_next().is_some() {}
-            for key in std::mem::take(&mut locked(&self.queues.state).unserved) {
+            for key in std::mem::take(&mut lock(&self.queues.state).unserved) {
                 tasks.spawn(self.clone().serve_queue(key));
             }
         }

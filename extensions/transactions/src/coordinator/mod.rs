@@ -16,9 +16,10 @@ mod sweeper;
 mod timing;
 mod turns;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use consensus_api::internal::{lock};
 use bytes::Bytes;
 use consensus_api::internal::Backoff;
 use consensus_api::{Clock, GroupId, Prng, Time};
@@ -70,11 +71,6 @@ pub(crate) struct Coordinator {
     remote_queues: RemoteQueues,
     slot_keys: SlotKeys,
     runtime: Handle,
-}
-
-/// Locks a mutex and ignores poisoning: the data behind this module's mutexes is consistent after every statement.
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Coordinator {
@@ -132,7 +128,7 @@ impl Coordinator {
 
     /// Returns a random number.
     pub(crate) fn roll(&self) -> u64 {
-        locked(&self.prng).roll()
+        lock(&self.prng).roll()
     }
 
     pub(crate) fn name(&self, primary: Bytes) -> TransactionName {
@@ -251,7 +247,7 @@ impl Coordinator {
     /// Sleeps for an exponential backoff. Jitter separates competing transactions.
     async fn backoff(&self, tries: u32) {
         let longest = Backoff::new(BACKOFF_MIN, BACKOFF_MAX).delay(tries);
-        let backoff = locked(&self.prng).between(longest / 2, longest);
+        let backoff = lock(&self.prng).between(longest / 2, longest);
         sleep_until(&*self.clock, self.clock.now() + backoff).await;
     }
 

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use consensus_api::internal::lock;
 use bytes::Bytes;
 use consensus_api::{GroupId, Time};
 use quorate_partitions::KeyRange;
@@ -15,7 +16,7 @@ use smallvec::{SmallVec, smallvec};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-use crate::coordinator::{ByGroup, Coordinator, locked};
+use crate::coordinator::{ByGroup, Coordinator};
 use crate::error::Error;
 use crate::mutation::mutated;
 use crate::name::{Attempt, TransactionName};
@@ -85,7 +86,7 @@ fn bytes_of(resolution: &Resolution) -> usize {
 
 impl Outbox {
     fn push(&self, group: GroupId, resolution: Resolution, settlement: Option<Arc<Settlement>>, due: Time) {
-        let mut queues = locked(&self.queues);
+        let mut queues = lock(&self.queues);
         let Queues { by_group, bytes, flush_at } = &mut *queues;
         if *bytes >= OUTBOX_BYTES_MAX {
             return;
@@ -109,12 +110,12 @@ impl Outbox {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        locked(&self.queues).bytes == 0
+        lock(&self.queues).bytes == 0
     }
 
     /// Removes and returns the oldest resolutions for `group`, up to about `BATCH_BYTES_MAX`.
     pub(super) fn take(&self, group: GroupId) -> ResolutionBatch {
-        let mut queues = locked(&self.queues);
+        let mut queues = lock(&self.queues);
         let (mut batch, mut bytes) = (ResolutionBatch::default(), 0);
         let Some(queue) = queues.by_group.get_mut(&group) else { return batch };
         while bytes < BATCH_BYTES_MAX
@@ -133,7 +134,7 @@ impl Outbox {
 
     /// Returns the groups whose resolutions are due, and the next flush deadline.
     fn due(&self, now: Time) -> (Vec<GroupId>, Option<Time>) {
-        let mut queues = locked(&self.queues);
+        let mut queues = lock(&self.queues);
         queues.by_group.retain(|_, queue| !queue.resolutions.is_empty());
         // Keep the flush deadline even if its resolutions were piggybacked. Otherwise every new resolution would wake the flush task.
         let pending = queues.flush_at.filter(|flush_at| *flush_at > now);

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use consensus_api::internal::lock;
 use bytes::Bytes;
 use consensus_api::{Clock, Time};
 use futures::FutureExt;
@@ -18,7 +19,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::coordinator::key_queue::{PendingCommit, RENEWALS_PER_TIMEOUT, Turn};
-use crate::coordinator::{Coordinator, Turns, locked};
+use crate::coordinator::{Coordinator, Turns};
 use crate::mutation::mutated;
 use crate::protocol::{Commit, Reply, Verdict};
 use crate::route::TurnHost;
@@ -45,7 +46,7 @@ impl Default for RemoteQueues {
 
 impl RemoteQueues {
     pub(super) fn contains(&self, key: &Bytes) -> bool {
-        locked(&self.keys).contains(key)
+        lock(&self.keys).contains(key)
     }
 
     /// Waits until a further transaction may wait on a host.
@@ -54,7 +55,7 @@ impl RemoteQueues {
     }
 
     fn record(&self, key: &Bytes, has_queue: bool) {
-        let mut keys = locked(&self.keys);
+        let mut keys = lock(&self.keys);
         keys.remove(key);
         if keys.len() >= KEYS_MAX {
             keys.clear();

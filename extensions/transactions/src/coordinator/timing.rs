@@ -6,10 +6,11 @@
 
 use std::time::Duration;
 
+use consensus_api::internal::lock;
 use bytes::Bytes;
 use consensus_api::{LogTime, Time};
 
-use crate::coordinator::{Coordinator, locked};
+use crate::coordinator::{Coordinator};
 use crate::error::Error;
 use crate::mutation::mutated;
 use crate::protocol::{Limits, Reply, Resolution, Step};
@@ -40,7 +41,7 @@ impl Timing {
 impl Coordinator {
     pub(crate) fn now(&self) -> HybridTime {
         let wall = self.clock.wall();
-        let mut timing = locked(&self.timing);
+        let mut timing = lock(&self.timing);
         // With the clock-bound wait, a timestamp far in the future would block every commit that it is propagated to.
         let mut is_harmful =
             self.config.clock_bound_wait && self.is_too_far(timing.observed.last().wall(), wall);
@@ -55,7 +56,7 @@ impl Coordinator {
     /// Returns the wall clock, or its substitute after a step.
     pub(super) fn wall(&self) -> LogTime {
         let wall = self.clock.wall();
-        self.substitute_for(wall, &locked(&self.timing)).unwrap_or(wall)
+        self.substitute_for(wall, &lock(&self.timing)).unwrap_or(wall)
     }
 
     /// Returns a substitute for the wall clock while log time may still be catching up with a step. Always `None` with the clock-bound
@@ -79,7 +80,7 @@ impl Coordinator {
 
     /// Moves the anchor to the wall clock, unless the wall clock was stepped. Returns true if it was stepped.
     pub(super) fn refresh_anchor(&self) -> bool {
-        let mut timing = locked(&self.timing);
+        let mut timing = lock(&self.timing);
         let (wall, now) = (self.clock.wall(), self.clock.now());
         let is_stepped = self.substitute_for(wall, &timing).is_some();
         if !is_stepped {
@@ -92,18 +93,18 @@ impl Coordinator {
     pub(super) async fn ask_log_time(&self) {
         let step = Step::Close { key: REFERENCE_KEY, moment: HybridTime::MAX };
         if let Ok(Reply::ClockAhead(refused)) = self.send(step, self.deadline()).await {
-            locked(&self.timing).anchor = (refused.clock(), self.clock.now());
+            lock(&self.timing).anchor = (refused.clock(), self.clock.now());
         }
     }
 
     /// Advances the coordinator's clock to a timestamp that a partition has accepted.
     pub(super) fn observe_time(&self, time: HybridTime) {
-        locked(&self.timing).observed.advance(time);
+        lock(&self.timing).observed.advance(time);
     }
 
     /// Returns the highest timestamp that this coordinator has got from a partition.
     pub(super) fn accepted_time(&self) -> HybridTime {
-        locked(&self.timing).observed.last()
+        lock(&self.timing).observed.last()
     }
 
     /// Returns the limits for a command. A timestamp that one partition has accepted is exempt from `clock_ahead_max` in the others: a
@@ -123,7 +124,7 @@ impl Coordinator {
     /// Converts a rejected timestamp into an error. The error is transient if the timestamp came from another partition, whose log time
     /// may be slightly ahead. Otherwise it is permanent.
     pub(super) fn clock_error(&self, refused: ClockAhead) -> Error {
-        let mut timing = locked(&self.timing);
+        let mut timing = lock(&self.timing);
         if self.is_too_far(self.clock.wall(), refused.clock()) {
             timing.anchor = (refused.clock(), self.clock.now());
         }

@@ -1,3 +1,0 @@
-//! [`lock`]: locks a mutex and ignores poisoning.
-
-pub(crate) use consensus_api::internal::lock;
