@@ -16,6 +16,9 @@ use crate::text::{number, printable};
 
 const REMEDY: &str = "Find the cause first: `apply` may depend on a clock, on randomness or on hash order. Then remove each member that is \
                       wrong, and add it again with empty directories.\n";
+const REMEDY_FOR_PARTITIONS: &str = "Find the cause first: `apply` may depend on a clock, on randomness or on hash order. Then move the \
+                                     partition off each host that is wrong, with `quorate partitions move GROUP FROM TO`. Add a host \
+                                     first if all hosts have the partition.\n";
 
 /// The result of comparing the replicas of a group.
 #[derive(Default)]
@@ -40,7 +43,7 @@ impl Comparison {
         let client = |addresses: Vec<&str>| connect(&addresses).in_group(group);
         let members = client(addresses.values().map(String::as_str).collect()).members().await?;
         let (asked, silent): (Vec<_>, Vec<_>) = members.members().partition(|it| addresses.contains_key(it));
-        let cause = "it does not respond, or its client address is unknown; name it with --endpoint";
+        let cause = "it does not respond, belongs to another cluster, or its client address is unknown; see `quorate status`, or name it with --endpoint";
         let mut comparison = Self {
             missing: silent.into_iter().map(|node| (node, cause.to_owned())).collect(),
             ..Self::default()
@@ -120,7 +123,14 @@ pub(crate) async fn run(
     options: &Options,
 ) -> Result<bool, String> {
     let survey = ClusterSurvey::run(endpoints, options, credentials).await;
-    let addresses = survey.addresses();
+    let mut addresses = survey.addresses();
+    if options.group.is_some_and(|group| group != 0) {
+        // The other groups of a host do not know the client addresses of their members.
+        let in_group_zero = |endpoints: &[&str]| options.admin(endpoints, credentials).in_group(0);
+        for (node, address) in ClusterSurvey::ask_nodes(endpoints, in_group_zero).await.addresses() {
+            addresses.entry(node).or_insert(address);
+        }
+    }
     if addresses.is_empty() {
         return Err(survey.errors().join("\n"));
     }
@@ -145,7 +155,7 @@ pub(crate) async fn run(
         comparison.lines().iter().try_for_each(|line| print(&format!("{prefix}{}\n", printable(line))))?;
     }
     if has_diverged && !options.json {
-        print(REMEDY)?;
+        print(if survey.is_partitioned == Some(true) { REMEDY_FOR_PARTITIONS } else { REMEDY })?;
     }
     if !has_diverged && !is_complete {
         return Err("the comparison is incomplete".to_owned());

@@ -68,7 +68,7 @@ impl ClusterSurvey {
     }
 
     /// Asks `endpoints`, and then the members that they do not reach. `connect` returns a client for an address.
-    async fn ask_nodes(endpoints: &[&str], connect: impl Fn(&[&str]) -> AdminClient) -> Self {
+    pub(crate) async fn ask_nodes(endpoints: &[&str], connect: impl Fn(&[&str]) -> AdminClient) -> Self {
         let clients: Vec<AdminClient> = endpoints.iter().map(|endpoint| connect(&[endpoint])).collect();
         let statuses = join_all(clients.iter().map(status)).await;
         let committed = statuses.iter().flatten().map(|status| status.commit).max().unwrap_or_default();
@@ -117,7 +117,9 @@ impl ClusterSurvey {
     /// Returns the known client addresses of the nodes of the observer's cluster. An endpoint has precedence over a reported address.
     pub(crate) fn addresses(&self) -> BTreeMap<NodeId, String> {
         let Some(health) = &self.health else { return BTreeMap::new() };
-        let reported = health.members.iter().filter_map(|it| Some((it.node, client_address(it)?)));
+        // A process of another cluster may have the address of a member that sends no report.
+        let reporting = health.members.iter().filter(|member| member.report().is_some());
+        let reported = reporting.filter_map(|member| Some((member.node, client_address(member)?)));
         let named = self.endpoints.iter().filter_map(|(address, state)| {
             let own = state.as_ref().ok().filter(|it| it.health.cluster_id == health.cluster_id)?;
             Some((own.status.node, address.as_str()))

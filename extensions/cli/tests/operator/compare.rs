@@ -88,10 +88,18 @@ async fn compare_names_replica_that_differs_and_member_that_is_down() {
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();
     assert_eq!((code, &json["differing"]), (3, &serde_json::json!(["2"])));
 
-    drop(listeners.remove(1));
+    let address = listeners.remove(1).local_addr();
     nodes[1].shutdown().await;
     let (code, output) = run_until(&endpoint, "compare", "nodes 1, 3 are equal").await;
     assert!(code == 1 && output.contains("Node 2 was not compared"), "{output}");
+
+    // Another cluster of the same name would never apply the marker.
+    let stranger = ClusterSetup::<Raft>::new("counts", [2]).start_node(2, Counts::default());
+    let access = ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
+    let listener = ClientListenerConfig::default().open_with_access(address, stranger, access);
+    let _listener = listener.await.unwrap();
+    let (code, output) = quorate(&endpoint, "compare").await;
+    assert!(code == 1 && output.contains("belongs to another cluster"), "{output}");
 }
 
 #[tokio::test]

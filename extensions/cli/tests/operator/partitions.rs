@@ -111,6 +111,7 @@ async fn subcommands_split_move_and_replace_a_host() {
     done("add-host 4 127.0.0.1:7004", "Host 4 belongs to the cluster").await;
     done("move 1000000 2 4", "has moved from host 2 to host 4").await;
     done("transfer 1000000 4", "Host 4 leads group 1000000.").await;
+    run_until(&endpoint, "compare --group 1000000", "nodes 1, 3, 4 are equal").await;
     let table = json_output(&endpoint, "partitions --sort key").await;
     assert_eq!(column(&table, "start_hex"), json!(["", "671b", "70ff"]));
     assert_eq!(column(&json_output(&endpoint, "partitions --host 4").await, "group"), json!([1_000_000]));
