@@ -26,10 +26,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use program::{LogFormat, Logging, address, print_error};
-use quorate::client::{ClientAccess, ClientListener, InProcess, Permission, Secret};
+use quorate::client::{ClientAccess, InProcess, Permission, Secret};
 use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::disk::{ApplyBatch, DigestView, DiskError, DiskQueryable, DiskStateMachine, Export, OnDisk};
-use quorate::{Client, FileLog, Node, NodeConfig, Raft, Tcp};
+use quorate::{Client, ClientListener, FileLog, Node, NodeConfig, Raft, Tcp};
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition};
 use serde::Deserialize;
 use tokio::io::AsyncBufReadExt;

@@ -104,7 +104,7 @@ mod tests {
     async fn restore(words: &[&str]) -> Result<(), String> {
         let options = Options::try_parse_from([&["kv", "restore"], words].concat());
         match options.expect("the arguments are valid").subcommand {
-            Some(Subcommand::Restore(options)) => run(&options).await,
+            Some(Subcommand::Restore(options)) => Ok(run(&options).await?),
             other => panic!("parsed as {other:?}"),
         }
     }
